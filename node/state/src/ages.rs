@@ -1,14 +1,16 @@
-//! The steps in which the cluster's `retention` deletes records: one step for each index segment. A step outlives its
-//! segment if cleaning copies the records.
+//! Tracks the age and size of old records, so that the cluster's `retention` can delete them.
+//!
+//! Retention deletes in *steps*. A step consists of the records that were first written to one index segment. If
+//! cleaning copies these records, the step remains after the segment is deleted.
 
 use std::collections::VecDeque;
 
-/// The records of topics without settings that were first written to one index segment.
+/// One step of retention. It counts only topics without settings, because other topics follow their own limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Age {
     /// The segment's last log entry.
     pub last_index: u64,
-    /// These records' share of the segment's size.
+    /// How many bytes of the segment belong to topics without settings.
     pub bytes: u64,
     /// The replicated clock and the Lamport time at the end of the segment.
     pub clock_ms: u64,

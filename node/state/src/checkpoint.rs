@@ -18,12 +18,12 @@ use wiber_protocol::{
 };
 
 const VERSION: u8 = 4;
-/// The version from the first stream on. It ends with the streams.
+/// The encoding's version once the cluster has had a stream. This version appends the streams.
 const VERSION_WITH_STREAMS: u8 = 6;
-/// The version in log format 3. It ends with the streams and the sweeps.
+/// The encoding's version in log format 3. This version appends the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
-/// The version in later log formats. It ends like that of format 3, and then has the number of the format and the policy.
-/// From format 5 on, the limit of ended jobs, the revocations and the restores follow.
+/// The encoding's version from log format 4 on. After the sweeps, it appends the format's number, the policy and the
+/// imported streams. Format 5 also appends the limit of ended jobs, the revocations and the restores.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
@@ -39,16 +39,16 @@ pub struct Checkpoint {
     pub record_count: u64,
     pub cut_entry: Option<u64>,
     pub erase_index: Option<u64>,
-    /// `None` in log format 1.
+    /// The number of the log format, and the cluster's limits. `None` in log format 1.
     pub format: Option<(u32, ClusterLimits)>,
-    /// The default before log format 4.
+    /// The policy that the leader last wrote to the log. Before log format 4, this field has its default value.
     pub policy: Policy,
     /// `None` before log format 5.
     pub max_ended_jobs: Option<u64>,
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
     pub copied_bytes: u64,
-    /// Empty in log format 3.
+    /// The consumer groups of log formats 1 and 2. Empty from format 3 on.
     pub groups: Groups,
     pub producers: Forgotten,
     /// Empty before log format 5.
@@ -68,7 +68,7 @@ impl Checkpoint {
         self.format.map_or(1, |(number, _)| number)
     }
 
-    /// Returns the date minus the replicated clock. It is unknown before log format 3.
+    /// Returns cluster time minus the replicated clock, in milliseconds. Returns `None` before log format 3.
     pub fn lead_ms(&self) -> Option<i64> {
         Some(self.streams.time.date_ms(self.applied?.term, 0).cast_signed()).filter(|ms| *ms > 0)
     }
@@ -79,7 +79,7 @@ impl Checkpoint {
         out.freeze()
     }
 
-    /// Writes the checkpoint. With `ends`, it has the version that the first release reads.
+    /// Encodes the checkpoint. If `ends` is given, uses the old encoding that the first release can read.
     pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
         let version = match ends {
             Some(_) => VERSION_WITH_ENDS,

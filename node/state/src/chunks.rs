@@ -39,8 +39,8 @@ impl Chunks {
             .filter(|chunk| chunk.first_index <= log_index)
     }
 
-    /// Adds the chunk in the log entry `entry`. It must begin at the first entry that is not cleaned, or replace whole
-    /// chunks. Otherwise it was planned from an outdated state, and this function returns false.
+    /// Adds the chunk that is stored in the log entry `entry`. The chunk's addresses must begin at `uncleaned`, or
+    /// replace whole older chunks. Otherwise the chunk was planned from an outdated state, and the result is false.
     pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
         let Chunk {
             first_index,

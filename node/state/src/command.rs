@@ -22,8 +22,8 @@ pub enum Command<'a> {
     Publish,
     /// A delayed message that is due. It was acknowledged when it was delayed, so no limit may refuse it.
     Release,
-    /// The copy of the message at `offset` of `topic`, which `group` has given up. If it were refused, it would block
-    /// the group.
+    /// A dead letter: a copy of the message at `offset` of `topic`, on which `group` has given up. Refusing the copy
+    /// would block the group.
     DeadLetter {
         topic: &'a str,
         group: &'a str,
@@ -37,16 +37,16 @@ pub enum Command<'a> {
     /// A change of a schedule.
     Schedule(&'a ScheduleOp),
     Revoke(&'a Revocation),
-    /// The result or the error of a job of this queue. It gets an offset, too.
+    /// The result or the error of a job in `queue`. Like a message, a note gets an offset.
     Note {
         queue: &'a str,
     },
     /// Retries or cancels the jobs with these serials.
     Steer(Steering, &'a [u64]),
-    /// A request of a handler. Like a signal, it gets an offset if it has a value to keep.
+    /// A handler's request about a step of its job. A step or a signal gets an offset if it carries a value to store.
     Step(&'a StepOp),
     Signal(&'a SignalOp),
-    /// A part of a topic that comes back from a backup. It may get an offset.
+    /// A record that restores part of a topic from a backup. Some of these records get an offset.
     Restore(&'a Restored),
 }
 

@@ -1,4 +1,4 @@
-//! What differs in the older log formats. Their entries keep the rules under which they were first applied.
+//! Supports the older log formats. An entry of an older format is always applied by the rules of that format.
 //!
 //! In the files of the first release, each checkpoint lists the end of every topic, and each index segment lists its
 //! topics. These are converted to deltas. A cluster in log format 1 still writes such snapshots, because nodes of the
@@ -61,7 +61,8 @@ impl State {
         }
     }
 
-    /// Returns how many ended jobs and released results the cluster keeps at most.
+    /// Returns how many ended jobs the cluster keeps at most. Each result in a topic `results.<queue>` counts as one
+    /// job.
     pub fn max_ended_jobs(&self) -> u64 {
         self.upkeep.max_ended_jobs.unwrap_or(DEFAULT_MAX_ENDED_JOBS)
     }
@@ -88,7 +89,7 @@ impl Snapshot {
 }
 
 impl Checkpoint {
-    /// Returns the oldest log format that has a snapshot with this checkpoint.
+    /// Returns the oldest log format whose snapshots can store this checkpoint.
     pub fn snapshot_format(&self) -> u32 {
         self.log_format()
             .max(if self.cut_entry.is_some() { 2 } else { 1 })
@@ -111,7 +112,8 @@ impl Sum {
 }
 
 impl Delta {
-    /// Converts the sections `checkpoint` and `topics` of an index segment, and fills in the segment's weight.
+    /// Builds a delta from the sections `checkpoint` and `topics` of a segment file that the first release wrote. Also
+    /// computes `meta.weight`.
     pub fn of_old_segment(
         meta: &mut SegmentMeta,
         checkpoint: Bytes,
@@ -140,7 +142,7 @@ impl Delta {
         Ok(Self::of_old(&checkpoint, meta.bytes, out))
     }
 
-    /// Converts a snapshot, in which no topic has records.
+    /// Builds a delta from a snapshot of the first release. Such a snapshot has only the end of each topic.
     pub(super) fn of_old_snapshot(checkpoint: &Checkpoint, ends: &[TopicEnd]) -> Self {
         let mut out = BytesMut::new();
         for end in ends {

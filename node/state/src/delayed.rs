@@ -20,7 +20,7 @@ pub enum Due {
 }
 
 impl Due {
-    /// The time of a job that waits for its unique name.
+    /// The due time of a job that must wait until another job with the same unique name has ended.
     pub const NEVER: Self = Self::ClockMs(u64::MAX);
 
     pub(crate) fn shifted(self, shift: Shift) -> Self {
@@ -45,7 +45,8 @@ pub struct Waiting {
     pub origin: Origin,
     /// The size of the body.
     pub bytes: u64,
-    /// The hash of the content, which tells a retry from a conflict even after the dedup window.
+    /// The hash of the content. If the id is published again, the hash distinguishes a retry from a different message,
+    /// even after the dedup window has forgotten the id.
     pub(super) content: u64,
 }
 
@@ -77,7 +78,7 @@ impl Delayed {
         self.per_topic.get(topic).map_or(0, |count| *count as u64)
     }
 
-    /// Returns each topic that has delayed records, with their number.
+    /// Returns `(topic, count of delayed records)` for each topic that has any.
     pub fn counts(&self) -> impl Iterator<Item = (&str, u64)> {
         self.per_topic
             .iter()
@@ -88,7 +89,7 @@ impl Delayed {
         self.by_name.get(&(topic.clone(), id.into()))
     }
 
-    /// Returns the ids and the records of a topic, sorted by id, behind the id `after`.
+    /// Returns `(id, record)` for the delayed records of `topic` whose ids sort after `after`, in the order of the ids.
     pub fn of_topic(&self, topic: &str, after: &str) -> impl Iterator<Item = (&str, &Waiting)> {
         let start: Name = (topic.into(), after.into());
         let later = self.by_name.range((Bound::Excluded(&start), Bound::Unbounded));
@@ -120,7 +121,8 @@ impl Delayed {
         true
     }
 
-    /// Makes the records that wait for the replicated clock due `gap_ms` earlier. Those that are due then keep their order.
+    /// Subtracts `gap_ms` from each due time that is given by the replicated clock. Records that become overdue keep
+    /// their order.
     pub(super) fn bring_forward(&mut self, gap_ms: u64, clock_ms: u64) {
         let by_clock = self
             .by_name
@@ -160,7 +162,7 @@ impl Delayed {
         true
     }
 
-    /// Removes records of a topic as far as `work` allows. Returns whether none is left.
+    /// Removes delayed records of `topic` until the budget `work` is used up. Returns true if all are removed.
     pub(super) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
         let names = self
             .by_name

@@ -1,5 +1,6 @@
-//! The changes to the large parts of the state during one index segment. A snapshot has the same form: it is the delta
-//! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
+//! A *delta* holds the changes to the large parts of the state during one index segment. Saving a segment therefore
+//! writes only what has changed, and adding up all deltas gives the state. A snapshot uses the same encoding, for the
+//! changes since the start of the log.
 //!
 //! ```text
 //! delta = [5 · jobs] · [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
@@ -38,7 +39,8 @@ const WITH_SCHEDULES: u8 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
-    /// Retention has deleted the records up to this log entry. The delta does not list the topics that this changed.
+    /// Retention has deleted the records up to this log entry. These deletions are not listed in `topics`; they are
+    /// repeated when the delta is read.
     pub(super) expired: Option<u64>,
     pub(super) ages: Vec<Age>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
@@ -71,7 +73,7 @@ impl Delta {
         self.put_with(out, format, &self.consumers);
     }
 
-    /// Like [`Self::put`], with `consumers` in place of its own.
+    /// Like [`Self::put`], but writes `consumers` instead of `self.consumers`.
     pub(super) fn put_with(&self, out: &mut BytesMut, format: u32, consumers: &Changes<Key, Arc<Consumer>>) {
         if self.jobs != JobChanges::default() {
             out.put_u8(WITH_JOBS);
@@ -183,7 +185,7 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
     }))
 }
 
-/// What deltas are added up for.
+/// What the caller will build from a sum of deltas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Purpose {
     /// A state, which needs every topic decoded.
@@ -209,9 +211,9 @@ pub(super) struct Sum {
     purpose: Purpose,
     /// The topics for [`Purpose::State`].
     decoded: BTreeMap<Arc<str>, Box<Topic>>,
-    /// The topics of each delta that are not read yet.
+    /// One reader for each delta, with the encoded topics that are still to be read.
     readers: Vec<Reader>,
-    /// The name of the next topic of each reader, and the reader's position.
+    /// For each reader, `(name of its next topic, index in readers)`. The smallest name comes first.
     next: BinaryHeap<Reverse<(String, usize)>>,
     /// The size of the topics in the first reader, and in all readers.
     merged_bytes: usize,
@@ -264,7 +266,7 @@ impl Sum {
             (self.merged_bytes, self.unread_bytes) = (topics.len(), 0);
         }
         self.unread_bytes += topics.len();
-        // A slice would keep the whole file in memory.
+        // Copy the bytes, because a slice would keep the whole file in memory.
         self.readers.push(Reader::new(Bytes::copy_from_slice(topics)));
         self.read_name(self.readers.len() - 1)
     }
@@ -277,7 +279,7 @@ impl Sum {
         Ok(())
     }
 
-    /// Returns the next topic by name.
+    /// Removes and returns the next topic in the order of names, with the changes of all deltas applied.
     pub(super) fn next_topic(&mut self) -> Result<Option<(Arc<str>, Topic)>, DecodeError> {
         let mut found = self.decoded.pop_first();
         let mut known = None;
@@ -327,7 +329,8 @@ impl Sum {
     }
 }
 
-/// Applies the changes that follow a topic's name to what is `known` of it. Returns `None` if the topic is forgotten.
+/// Reads the changes to one topic and applies them to `known`, the topic's state so far. The caller has already read
+/// the name. Returns `None` if the delta removes the topic.
 fn read_topic(reader: &mut Reader, known: Option<Box<Topic>>) -> Result<Option<Box<Topic>>, DecodeError> {
     if !reader.flag("topic is known")? {
         return Ok(None);
@@ -335,7 +338,7 @@ fn read_topic(reader: &mut Reader, known: Option<Box<Topic>>) -> Result<Option<B
     let (before, mut topic) = (reader.remaining(), known.unwrap_or_else(|| Topic::new(0).into()));
     topic.read_changes(reader)?;
     if reader.remaining() < before / 2 {
-        // A copy of the rest frees the delta, so that a large topic is not in memory twice.
+        // Copy the unread bytes and free the delta's buffer, so that a large topic is not in memory twice.
         *reader = Reader::new(Bytes::copy_from_slice(&reader.clone().rest()));
     }
     Ok(Some(topic))

@@ -1,7 +1,9 @@
-//! Takes topics out of the state of a backup, as the records of a restore (`restores.rs`). This runs in the `wiber` command.
+//! Exports topics from the state of a backup, as the records of a restore (`restores.rs`). This code runs in the
+//! `wiber` command.
 //!
-//! The state is a private copy. So its own rules do most of the work: they upgrade an old log format, count the gap, take the jobs
-//! from their workers, and finish the sweeps. What is left to translate are names, times and the ids of joins.
+//! The command owns a private copy of the state, and prepares it by applying further entries. These entries upgrade an
+//! old log format, account for the time since the backup, and finish the sweeps. Running jobs are taken from their
+//! workers. The export then translates names, times and the ids of joins for the receiving cluster.
 
 mod records;
 
@@ -21,10 +23,11 @@ use wiber_protocol::{
 pub use self::records::{Address, Carrier};
 use crate::{Change, Consumer, Key, State, dead_letter_topic, jobs::Phase, restores::Stamp};
 
-/// Some topics of a backup, with their dead letters and released results.
+/// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
 pub struct Export {
     state: State,
-    /// The name of each topic in the backup, and its new name. The first `asked` ones were asked for; the others may not exist.
+    /// `(name in the backup, new name)` of each topic. The user requested the first `asked` topics. The rest are their
+    /// topics of dead letters and results, which need not exist.
     names: Vec<(Arc<str>, Arc<str>)>,
     asked: usize,
     were_paused: BTreeSet<Key>,
@@ -46,17 +49,19 @@ pub struct Exported<'a> {
     pub name: &'a str,
     pub records: u64,
     pub delayed: u64,
-    /// The schedules that were not paused.
+    /// The number of schedules that no user had paused.
     pub schedules: usize,
     pub was_stream: bool,
-    /// Each group's name, its jobs, how many of the retrying ones sleep, and whether it was paused already.
+    /// For each group, `(name, job counts, sleeping jobs, was already paused)`. The job counts include the sleeping
+    /// jobs as retrying.
     pub groups: Vec<(&'a str, JobCounts, u64, bool)>,
 }
 
-/// The jobs of a queue that is not restored, and with which restored jobs are joined.
+/// Counts the links between restored jobs and their children or parents in one queue that is not restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Relatives {
-    /// Open children count as lost, and ended ones have no results.
+    /// The children of restored jobs in that queue. After the restore, an open child counts as lost, and an ended child
+    /// has no result.
     pub open_children: u64,
     pub ended_children: u64,
     /// The restored open jobs whose parents are in that queue. They run without a parent.
@@ -64,7 +69,8 @@ pub struct Relatives {
 }
 
 impl State {
-    /// Applies an entry to a state that belongs to no node, so that nobody saves its index.
+    /// Applies an entry to a state outside a node. Discards the queued writes of index files, because no task would do
+    /// them.
     pub fn replay(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> crate::Applied {
         let applied = self.apply(log_id, entry_bytes, change);
         while let Some(job) = self.index.jobs().1.cloned() {
@@ -85,7 +91,7 @@ impl State {
         );
     }
 
-    /// Does the work that a leader would do without letting time pass.
+    /// Applies empty batches, as a leader would, until no work is due. The replicated clock does not advance.
     fn catch_up(&mut self) {
         loop {
             let clock_ms = self.clock_ms;
@@ -102,7 +108,8 @@ impl State {
 }
 
 impl Export {
-    /// `names` has each wanted topic with its new name, and at least one. `gap_ms` is the time since the state's replicated clock.
+    /// Prepares an export. `names` lists `(name in the backup, new name)` for each requested topic, and must not be
+    /// empty. `gap_ms` is the time that has passed since the moment of the backup's state.
     pub fn new(mut state: State, names: Vec<(Arc<str>, Arc<str>)>, gap_ms: u64) -> Result<Self, ExportError> {
         if state.log_format() < RESTORE_FORMAT {
             let limits = if state.is_format_2() {
@@ -143,14 +150,16 @@ impl Export {
         Ok(export)
     }
 
-    /// Brings the groups of a topic to rest, and adds the topics that they write to.
+    /// Pauses the groups of the topic `old` and takes their jobs from the workers. Adds the groups' topics of dead
+    /// letters and results to the export.
     fn add_groups(&mut self, old: &Arc<str>, new: &Arc<str>) {
         let groups = self
             .groups(old)
             .map(|(key, group)| (key.clone(), group.definition.settings.paused));
         for (key, is_paused) in groups.collect::<Vec<_>>() {
             let state = &mut self.state;
-            // A group may wait for the first dead letter of another group.
+            // Create the topic if it is missing: a group can exist on a dead-letter topic before the first letter
+            // arrives.
             state.topics.open(old, state.now(), |_| ());
             state
                 .consumers
@@ -169,7 +178,8 @@ impl Export {
         }
     }
 
-    /// Returns the old and the new name of each topic of dead letters or results that comes along.
+    /// Returns `(old name, new name)` for each topic of dead letters or results that is restored with the requested
+    /// topics.
     pub fn companions(&self) -> Vec<(Arc<str>, Arc<str>)> {
         self.names[self.asked..]
             .iter()
@@ -178,7 +188,8 @@ impl Export {
             .collect()
     }
 
-    /// Lets the restore replace a topic of the cluster, if that still ends at the offset `last`. `log_index` is the entry of one of its records.
+    /// Allows the restore to replace the cluster's topic `name`, provided that its last offset is still `last`.
+    /// `log_index` is the entry of one of the topic's records, and detects a newer topic of the same name.
     pub fn allow_replacing(&mut self, name: Arc<str>, last: u64, log_index: u64) {
         self.stamps.insert(name, (last, log_index));
     }
@@ -229,7 +240,8 @@ impl Export {
         })
     }
 
-    /// Returns the other queues that have children or parents of restored jobs, as far as a parent still needs them.
+    /// Returns the queues that are not restored but contain children or parents of restored jobs. Only joins that a
+    /// parent still waits for are considered.
     pub fn relatives(&self) -> BTreeMap<&str, Relatives> {
         let (jobs, queues, mut all) = (&self.state.jobs, self.queues(), BTreeMap::<_, Relatives>::new());
         for (id, join) in jobs

@@ -1,4 +1,4 @@
-//! What an index segment covers: of the log, and of each topic.
+//! Describes which log entries an index segment covers, and which records of each topic.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a read asks of one topic, and what it finds there.
+//! The types for reading one topic: a filter that selects records, and the ranges of offsets that were found.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ pub enum Filter<'a> {
     Key(&'a str),
     /// The newest record of a key, unless that is a tombstone.
     Value(&'a str),
-    /// Of each key, the newest record below the end of the query.
+    /// The newest record of each key, among the offsets below the query's `end`.
     Table {
         tombstones: bool,
     },
@@ -24,7 +24,8 @@ pub enum Filter<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub offsets: Range<u64>,
-    /// The address of a tracked record. The topic forgets it when the record is replaced.
+    /// The address of the record, if it has a row in the topic's table. The reader keeps this copy, because the row is
+    /// deleted when a newer record replaces it.
     pub address: Option<u64>,
 }
 

@@ -67,12 +67,14 @@ impl Ids {
         self.long.forget(now.format.expiries_per_entry(), before_ms);
     }
 
-    /// Returns this part's share of [`crate::State::is_segment_full`].
+    /// Returns the cost of saving the new ids, which [`crate::State::is_segment_full`] adds to the costs of the other
+    /// parts.
     pub(crate) fn sealing_cost(&self) -> usize {
         self.long.by_age.changed() / 2 + self.added / 8
     }
 
-    /// Returns the ids that the growing segment has added to the window, and its changes to the long ids.
+    /// Returns what to save with the index segment that is being sealed:
+    /// `(new ids of the window, changes to the long ids)`.
     pub(crate) fn seal(&mut self) -> (Vec<Remembered>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));
         (added.collect(), self.long.by_age.take_changes())

@@ -23,14 +23,14 @@ use crate::{Invariant, SegmentMeta, invariant::Checked, mutant};
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     pub(crate) growing: GrowingSegment,
-    /// The sealed segments, oldest first. Until a segment is saved, its job has the contents.
+    /// The sealed segments, oldest first. The contents of an unsaved segment are in its `Job::Save` in `jobs`.
     segments: VecDeque<SegmentMeta>,
     /// The changes to the index files that are not written yet, in order.
     jobs: VecDeque<Job>,
 }
 
 impl Index {
-    /// Creates an index whose `segments` are saved, and which goes on with the entry `next_index`.
+    /// Creates an index from `segments` that already have files. The growing segment starts at the entry `next_index`.
     pub(crate) fn new(segments: impl Iterator<Item = SegmentMeta>, next_index: u64) -> Self {
         Self {
             growing: GrowingSegment::starting_at(next_index),
@@ -60,8 +60,8 @@ impl Index {
         self.jobs.push_back(Job::Save(segment));
     }
 
-    /// Deletes the segments up to the one that ends at `last_index`, queues the job that deletes their files, and returns
-    /// that entry. Returns `None` on a node that started from a snapshot, and so never had these segments.
+    /// Deletes the segments up to the log entry `last_index`, and queues the job that deletes their files. Returns the
+    /// id of that entry. Returns `None` if the node never had these segments, because it started from a snapshot.
     pub(crate) fn cut(&mut self, last_index: u64, cut_entry: Option<u64>) -> Option<LogId> {
         let count = self.segments().position(|meta| meta.last.index == last_index)? + 1;
         let at = self.segments.drain(..count).next_back()?.last;

@@ -1,7 +1,7 @@
-//! What must agree within the state after each entry. See [`crate::State::check`].
+//! Lists the invariants that must hold after each entry. See [`crate::State::check`].
 //!
-//! Most invariants concern an index or a sum that a part keeps up to date step by step. Their checks build it again from
-//! the primary data, and compare.
+//! Most invariants concern an index or a sum that is updated incrementally. The check rebuilds the index or sum from
+//! the primary data, and compares the two.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invariant {
@@ -54,7 +54,7 @@ pub enum Invariant {
 #[error("{invariant}{}", .names.iter().flat_map(|name| [": ", name]).collect::<String>())]
 pub struct Violation {
     pub invariant: Invariant,
-    /// The topic and the consumer, as far as the invariant concerns a single one.
+    /// The names of the affected topic and consumer, if the violation concerns a specific one.
     pub names: Vec<String>,
 }
 

@@ -8,7 +8,8 @@ pub(crate) type Changes<K, V> = Vec<(K, Option<V>)>;
 #[derive(Clone, Debug)]
 pub(crate) struct Journaled<K, V> {
     map: BTreeMap<K, V>,
-    /// The values are repeated here, because looking them up in a large map would make sealing slow.
+    /// The keys that changed since the last `take_changes`, with their new values. The values are copies, because
+    /// looking them up in a large `map` would make sealing a segment slow.
     changed: BTreeMap<K, Option<V>>,
 }
 
@@ -80,7 +81,7 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
     }
 }
 
-/// Two maps are equal if their contents are, whatever has changed last.
+/// Compares only the contents, and ignores the journal of changes.
 impl<K: PartialEq, V: PartialEq> PartialEq for Journaled<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.map == other.map

@@ -142,7 +142,7 @@ pub struct Applied {
     pub trimmed: Vec<Arc<str>>,
     /// The messages that consumers of streams have chosen to deliver.
     pub deliveries: Vec<Delivery>,
-    /// The tokens of the members that have new records, or whose membership has ended.
+    /// The tokens of the group members to wake, because they have new records or their membership has ended.
     pub woken: Vec<u64>,
     pub news: Vec<News>,
 }
@@ -190,10 +190,12 @@ impl State {
         applied
     }
 
-    /// Like [`Self::apply`], but an entry that changes every topic changes only the first ones. The caller must then call
-    /// [`Self::walk_on`] while [`Self::is_walking`], and then [`Self::finish`]. It may release the lock in between.
+    /// Starts to apply an entry. Unlike [`Self::apply`], this does only the first step of an entry that changes every
+    /// topic. The caller must call [`Self::walk_on`] while [`Self::is_walking`] is true, and then [`Self::finish`]. The
+    /// caller may release the state's lock between these calls.
     ///
     /// # Panics
+    ///
     /// If the previous entry is unfinished.
     pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
@@ -214,7 +216,8 @@ impl State {
             Change::Nothing => {}
             Change::Records(batch) => applied = self.apply_batch(log_id.index, entry_bytes, batch),
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
-            // In format 2 the entry is outdated: its range may contain records of topics with settings by now.
+            // From format 2 on, ignore this old kind of cut. It could delete records of topics that have their own
+            // settings by now.
             Change::Cut(_) if self.is_format_2() => {}
             Change::Cut(cut) => {
                 self.advance_clock(cut.clock_ms);
@@ -251,7 +254,7 @@ impl State {
         applied
     }
 
-    /// Does the next part of the current entry.
+    /// Does the next step of applying the current entry.
     pub fn walk_on(&mut self) {
         self.follow_jobs();
         if self.upkeep.walk_on(&mut self.topics) && self.format.at_least(4) {
@@ -269,7 +272,8 @@ impl State {
             self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // Turn the losses into reviews, because only reviews are saved in a checkpoint.
+            // Schedule a review of the consumers of each topic that has lost records. A checkpoint saves the reviews,
+            // but not the list of losses.
             for (name, offsets) in self.topics.take_losses() {
                 self.follow_deleted_jobs(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -311,18 +315,20 @@ impl State {
         self.schedules.check()?;
         self.sweeps.check()?;
         self.check_restores()?;
-        // A restored state knows its cut before it applies the entry that decided the cut.
+        // A state from a snapshot has `cut` set before it has applied the entry that decided the cut. Until then, do
+        // not compare the chunks with the cut.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
     }
 
-    /// In a debug build, panics if [`Self::check`] fails. A larger state is checked for fewer values of `turn`, so that the
-    /// average cost per entry stays constant. A state whose check would take more than a few milliseconds is never checked.
+    /// In a debug build, panics if [`Self::check`] fails. `turn` counts the entries: the larger the state, the more
+    /// turns are skipped, so that the average cost per entry stays constant. A state above `MAX_BYTES` is never
+    /// checked.
     fn debug_check(&self, turn: u64) {
         const BYTES_PER_TURN: u64 = 1 << 10;
         const MAX_BYTES: u64 = 64 << 10;
-        // A mutant is left to the checks of the simulation.
+        // Skip the check while a mutant is on, because the simulation's oracles must find that bug.
         if cfg!(debug_assertions) && !mutant::is_any_broken() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
             if bytes <= MAX_BYTES

@@ -31,19 +31,20 @@ pub enum Mutant {
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
     HandOutUnchecked,
-    /// A node that cannot apply its requests for the messages of a NATS consumer goes on making them.
+    /// A node keeps requesting messages for a NATS consumer although it is too far behind to apply these requests.
     BehindNodePulls,
     /// A node that is behind keeps its NATS clients, and sends them heartbeats.
     HeartbeatsWhileBehind,
-    /// A message goes to a pull that began after the message was requested.
+    /// A message that was requested for one pull is delivered to a pull that began later.
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
-    /// On a full disk, the leader appends no entry for the rates, retries and deadlines of queues.
+    /// On a full disk, the leader stops advancing the replicated clock, so the rate limits, retries and deadlines of
+    /// queues stall.
     FullDiskStopsClock,
     /// A job does not end while a full disk has no room for its result.
     ResultWaitsForRoom,
-    /// Cleaning does not return the reserve that workers have used up.
+    /// Cleaning does not refill the disk reserve after workers have used it up.
     StarvedQueueIgnored,
     /// A node stays in service although its disk hangs.
     HungDiskUnnoticed,
@@ -53,11 +54,11 @@ pub enum Mutant {
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
     ForgottenNotInCheckpoint,
-    /// A strong read counts answers to requests that left before the read arrived.
+    /// The leader confirms a strong read with replies to requests that it sent before the read arrived.
     ReadConfirmedEarly,
-    /// A leader answers a follower's strong read although the two are no majority.
+    /// A leader confirms a follower's strong read although these two nodes do not form a majority.
     ReadWithoutMajority,
-    /// A node takes a damaged last entry for an interrupted write, and votes as if it never had the entry.
+    /// A node mistakes a damaged last entry for an interrupted write, and votes as if it never had the entry.
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
     DamageNotRepaired,
@@ -79,13 +80,14 @@ pub enum Mutant {
     BatchNotAtomic,
     /// A group with order by key delivers the records of locked keys.
     KeyNotLocked,
-    /// A key that becomes free goes on with its newest record instead of its oldest.
+    /// When a key is unlocked, the group delivers the key's newest record instead of its oldest.
     KeyOvertaken,
     /// A checkpoint omits the locks of keys, so a restart loses the records that wait behind them.
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
-    /// A receipt that has expired without an answer counts as acknowledged when its worker asks after a lost attempt.
+    /// A worker asks whether its lost answer took effect. The node reports an acknowledgement, although the receipt
+    /// expired unanswered.
     ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
@@ -105,7 +107,7 @@ pub enum Mutant {
     RunRepeated,
     /// The leader stores the runs of schedules some milliseconds before their times.
     RunEarly,
-    /// A declaration ends the pause of its schedule.
+    /// Declaring a paused schedule again resumes it.
     DeclarationResumes,
     /// A checkpoint omits the changes of schedules.
     SchedulesNotInCheckpoint,
@@ -115,13 +117,13 @@ pub enum Mutant {
     DowntimeNotCounted,
     /// `retention: done` deletes a record that one group has ended, although another one needs it.
     DoneIgnoresOtherGroups,
-    /// A topic that gets `retention: done` takes the records before a group's start for done.
+    /// When a topic switches to `retention: done`, the records before a group's start offset count as done.
     SkippedCountsAsDone,
     /// A pending job whose record is deleted is not counted as lost.
     LossNotCounted,
     /// An imported record is stored although the stream has moved on, so a repeated request stores it twice.
     ImportNotFenced,
-    /// An imported consumer takes its unacknowledged messages for acknowledged.
+    /// An imported consumer treats its unacknowledged messages as acknowledged.
     ImportDropsPending,
     /// A repeated record of a restore is applied again.
     RestoreNotFenced,
@@ -131,39 +133,39 @@ pub enum Mutant {
     PauseIgnored,
     /// A deferred job loses an attempt.
     DeferCostsAttempt,
-    /// Running a job now takes it from its worker.
+    /// A request to run a job immediately takes the job from the worker that is already running it.
     RunTakesRunningJob,
-    /// A restart forgets which harms are dismissed.
+    /// A restart forgets which warnings an operator has dismissed.
     DismissalNotInCheckpoint,
     /// A job that is cancelled before its first delivery is delivered.
     CancelledJobDelivered,
-    /// A purge leaves the redriven jobs that it selects.
+    /// A purge does not cancel matching jobs that were redriven.
     PurgeSparesRedriven,
-    /// A member that leaves while its worker runs on loses its jobs.
+    /// A member that detaches loses its jobs, although its worker is still running them.
     DetachTakesJobs,
     /// A group runs more jobs than its `max_running`.
     GroupRunsTooMany,
     /// A lane runs more jobs than its `max_running`.
     LaneRunsTooMany,
-    /// A rate counts in fixed windows, so twice as many jobs can start around their border.
+    /// A rate limit counts in fixed windows, so twice as many jobs can start around the boundary of two windows.
     RateInFixedWindows,
     /// A checkpoint omits the deliveries that count for a group's rate.
     RateNotInCheckpoint,
-    /// A group does not dispatch when a rate allows the next job.
+    /// A rate-limited group does not wake up when the limit allows its next job.
     RateWakesNobody,
-    /// A lane that gets a job waits for three rounds.
+    /// A lane that becomes active must wait until the other lanes have had three turns.
     NewLaneWaitsRounds,
-    /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
+    /// After a change of its lane settings, a group forgets which jobs it has already delivered.
     NewLanesRepeatJobs,
     /// A queue starts the oldest job of a lane, whatever its priority.
     PriorityIgnored,
-    /// The record of a job does not learn that an attempt has failed.
+    /// A failed attempt is missing from the job's record.
     RecordMissesFailure,
-    /// The replacement of a running job does not wait for its end.
+    /// A job that replaces a running job starts before the running job has ended.
     SuccessorNotHeld,
-    /// Such a replacement still waits after that end.
+    /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,
-    /// The first use of a queue applies all settings of the code.
+    /// A program's first use of a queue overwrites the operator's settings with those in the program's code.
     StartUndoesOperator,
     /// A job that has died in a crash is offered to the next worker at once.
     CrashClaimedTwice,
@@ -173,7 +175,7 @@ pub enum Mutant {
     StepNotFenced,
     /// A job with steps goes to a worker that does not know steps.
     StepsToAnyWorker,
-    /// A signal that comes before its wait is confirmed and forgotten.
+    /// A signal that arrives before the job waits for it is confirmed but not stored.
     EarlySignalLost,
     /// A parent wakes while one child is still open.
     ParentWakesEarly,
@@ -183,15 +185,15 @@ pub enum Mutant {
     ChildrenOutliveParent,
     /// The values of steps stay when their job is removed.
     StepsOutliveJob,
-    /// Only a job that is done ends its waits.
+    /// A client that waits for a job is woken only if the job is done, not if it ends in another way.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.
     NotesMatchPatterns,
-    /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
+    /// An isolated job whose node is lost counts towards `max_running` for ever.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.
     OrderTakesRunningJob,
-    /// The timeout of one job takes all others from a worker that extends them.
+    /// When one job times out, its worker also loses its other jobs, although it keeps extending their deadlines.
     TimeoutTakesNeighbours,
     /// Applying an entry omits one step of the bookkeeping that this invariant is about.
     Breaks(Invariant),
@@ -217,8 +219,8 @@ mod switch {
         BROKEN.get()
     }
 
-    /// Makes every step of long work on this thread tiny, so that a short test needs several. The tests of this crate
-    /// always have such steps.
+    /// Makes incremental work on this thread use tiny steps, so that even a short test needs several steps. This
+    /// crate's own tests always use tiny steps.
     pub fn use_tiny_steps() {
         TINY_STEPS.set(true);
     }

@@ -1,11 +1,11 @@
-//! What every part of the state may know about the entry that is being applied.
+//! The context that each part of the state gets while an entry is applied: log position, time and log format.
 
 use wiber_protocol::upkeep::ClusterLimits;
 
-/// At most this many records or spans expire before and after a batch, so that it is applied in milliseconds. The
-/// leader appends further entries until nothing is overdue.
+/// Maximum number of records or spans (`topic.rs`) that expire in one pass. A pass runs before and after each batch,
+/// and must take only milliseconds. The leader appends further entries until nothing is overdue.
 const EXPIRIES_PER_ENTRY: usize = 2_048;
-/// The same before log format 3.
+/// The value of `EXPIRIES_PER_ENTRY` before log format 3.
 const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 
 /// The log entry that is being applied.
@@ -20,7 +20,8 @@ pub(crate) struct Now {
     pub format: Format,
 }
 
-/// The format of the log, and the limits that the cluster has agreed on. An entry keeps the rules of its format for good.
+/// The log format, and the limits that the cluster has agreed on. An entry is always applied by the rules of the format
+/// in which it was written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Format {
     pub number: u32,
@@ -54,8 +55,8 @@ impl Format {
         }
     }
 
-    /// Returns how much of an entry counts for the cluster's `retention`, if `of_topics` bytes of it belong to topics without
-    /// settings. In format 1, every entry counts whole.
+    /// Returns how many bytes of an entry count for the cluster's `retention`. From format 2 on, that is `of_topics`,
+    /// the bytes of topics without settings. In format 1, the whole entry counts.
     pub(crate) fn retained_bytes(self, entry_bytes: u64, of_topics: u64) -> u64 {
         if self.at_least(2) { of_topics } else { entry_bytes }
     }

@@ -131,7 +131,8 @@ impl GroupState {
             }
         }
         if self.done.len() as u64 > 2 * GROUP_WINDOW {
-            // Behind one unacknowledged record, any number of records can be acknowledged and then replaced.
+            // Remove deleted records from `done`. Otherwise the set could grow without limit while one old record stays
+            // unacknowledged and later ones are acknowledged and replaced.
             let highest = self.highest();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));
@@ -140,7 +141,8 @@ impl GroupState {
         PublishOutcome::GroupChanged
     }
 
-    /// Returns the offsets of `range` from `next_offset` on that take a place in the window.
+    /// Returns the offsets in `range` that count towards `GROUP_WINDOW`: those from `next_offset` on that are not in a
+    /// gap.
     fn without_gaps<'a>(
         &self,
         range: &RangeInclusive<u64>,
@@ -327,7 +329,7 @@ impl Groups {
         self.count -= self.by_topic.remove(topic).map_or(0, |groups| groups.len());
     }
 
-    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    /// Resets the groups of a deleted topic to offset 1, because the topic's offsets begin at 1 again.
     pub(super) fn restart_topic(&mut self, topic: &str) {
         for group in self
             .by_topic

@@ -1,7 +1,7 @@
-//! Finds overlaps among many patterns.
+//! Finds out whether subject patterns overlap, without comparing thousands of them pair by pair.
 //!
-//! A set of patterns is compared with another pattern in one pass over its parts, with one bit for each pattern of the set.
-//! So thousands of subjects need not be compared pair by pair.
+//! A pattern consists of *parts*, separated by dots. Each pattern of a set has one bit in a mask. One pass over the
+//! parts of another pattern clears the bits of all patterns that cannot overlap with it.
 
 use std::collections::BTreeMap;
 

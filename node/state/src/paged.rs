@@ -20,7 +20,7 @@ fn page_items() -> usize {
 
 /// A key, or a borrowed form of it.
 pub(crate) trait Sought<K> {
-    /// Returns how `own` compares to this one.
+    /// Compares the map's key `own` with the sought key `self`. `Less` means that `own` sorts first.
     fn seen_from(&self, own: &K) -> Ordering;
 }
 
@@ -81,9 +81,10 @@ impl<K, V> Paged<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Paged<K, V> {
-    /// Returns the page for `key`, and the place where it is or would be.
+    /// Returns `(page number, position in the page)` for `key`. As in a binary search, `Err` holds the insertion point
+    /// of a missing key.
     fn find(&self, key: &impl Sought<K>) -> (usize, Result<usize, usize>) {
-        // Most maps are used like queues.
+        // Try the last and the first key before searching, because most maps are used like queues.
         if let Some((_, page)) = self.pages.back()
             && let Some((last, _)) = page.back()
         {
@@ -158,7 +159,8 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
             (number, Err(at)) => (number, at),
         };
         self.len += 1;
-        // Rising keys fill each page before they begin the next one.
+        // When appending to a full last page, start a new page instead of splitting. Ascending keys then leave full
+        // pages.
         let is_last = number + 1 >= self.pages.len();
         let Some((first, page)) = self
             .pages
@@ -257,7 +259,7 @@ impl Wire for Paged<u64, u64> {
     }
 }
 
-/// A set with the qualities of [`Paged`].
+/// A sorted set, stored in a [`Paged`] map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PagedSet<K>(Paged<K, ()>);
 

@@ -1,4 +1,4 @@
-//! Answers the questions that need several parts of the state. Nothing here changes it.
+//! Read-only queries that combine several parts of the state.
 
 pub(crate) mod find;
 pub(crate) mod jobs;
@@ -14,8 +14,8 @@ use wiber_protocol::lanes::LaneList;
 use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted};
 
 impl State {
-    /// Returns whether this node has all records of its state. After a snapshot, it lacks some until it has applied the
-    /// chunks with their copies. It must not answer reads until then.
+    /// Returns whether this node's log contains all records that the state lists. After installing a snapshot, the node
+    /// lacks some records until it has applied the chunks with their copies. It must not answer reads until then.
     pub fn has_all_records(&self) -> bool {
         self.upkeep
             .cut_entry
@@ -27,8 +27,8 @@ impl State {
         self.has_all_records() && !self.is_walking()
     }
 
-    /// Returns the time of the replicated clock at which the next record expires, a deleted topic is forgotten, an
-    /// unused consumer is deleted, or a sweep goes on.
+    /// Returns when the state next has work to do, by the replicated clock. Examples are expiring a record, forgetting
+    /// a deleted topic, deleting an unused consumer, and continuing a sweep.
     pub fn due_ms(&self) -> Option<u64> {
         self.topics
             .due_ms(self.streams.time.downtime_ms)
@@ -46,14 +46,15 @@ impl State {
             .min()
     }
 
-    /// Returns a stream for which the leader must write the cluster time, which is `time_us` at `clock_ms`.
+    /// Checks whether the leader must write the cluster time to the log, and if so returns a stream whose expiry
+    /// depends on it. `time_us` is the cluster time at the replicated clock `clock_ms`.
     pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
         self.topics
             .any_aging()
             .filter(|_| !self.streams.time.is_known(clock_ms, time_us, error_us))
     }
 
-    /// Looks up the note of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
+    /// Looks up the `EntryNote` of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
     pub fn note(&self, log_index: u64) -> NoteAt {
         self.index.note(log_index, self.lamport)
     }
@@ -68,7 +69,8 @@ impl State {
         self.streams.get(name).zip(self.topics.get(name))
     }
 
-    /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
+    /// Computes which records `consumer` would deliver at `now_ms`. The consumer need not be part of the replicated
+    /// state.
     pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
         let source = consumer.source(key, &self.topics);
         consumer.plan(source, now_ms, wanted, self.consumers.room())
@@ -81,12 +83,12 @@ impl State {
         Some(consumer.list_lanes(source, self.consumers.room(), now_ms, after, limit))
     }
 
-    /// Returns the offset at which a consumer's search for new records stands.
+    /// Returns the offset at which a consumer continues its search for new records.
     pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
         consumer.position(key, &self.topics)
     }
 
-    /// Counts the records that wait for their keys or lanes behind the search of a consumer.
+    /// Counts the records that a consumer has skipped for now, because they must wait for their key or lane.
     pub fn passed_count(&self, key: &Key) -> u64 {
         let passed = |consumer: &Consumer| consumer.passed_count(key, &self.topics);
         self.consumers.get(key).map_or(0, passed)

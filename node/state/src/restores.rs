@@ -18,7 +18,8 @@ use wiber_protocol::{
 
 pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, has_stamp};
 
-/// The number of unfinished restores at which a further one is refused. As many ended ones are remembered.
+/// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
+/// are remembered.
 pub(crate) const MAX_RESTORES: usize = 16;
 /// A restore whose [`Opening`] is larger than this is refused.
 pub(crate) const MAX_STAGED_BYTES: usize = 256 << 20;
@@ -27,7 +28,8 @@ pub(crate) const MAX_STAGED_BYTES: usize = 256 << 20;
 pub struct Restores {
     /// The unfinished restores by their tokens.
     pub(crate) open: BTreeMap<u64, Restore>,
-    /// The tokens of the last restores that have ended, and whether each was complete. So a late copy of a record changes nothing.
+    /// `(token, was complete)` for the restores that ended last. They are remembered so that a late duplicate of one of
+    /// their records has no effect.
     ended: VecDeque<(u64, bool)>,
 }
 
@@ -38,7 +40,7 @@ pub(crate) struct Restore {
     pub begun: Begun,
     /// The number of the next record.
     pub next: u64,
-    /// All its topics. A queue has the number of its register.
+    /// The topics of the restore. For a queue, the value is the number of its register.
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
     /// The pieces of the [`Opening`] so far.
     pub staged: Vec<Bytes>,
@@ -51,7 +53,7 @@ wire! { Compact:
 }
 
 impl Restores {
-    /// Returns a topic of each unfinished restore.
+    /// Returns the first requested topic of each unfinished restore.
     pub fn unfinished(&self) -> impl Iterator<Item = &str> {
         self.open.values().map(|restore| &*restore.name)
     }
@@ -81,7 +83,7 @@ impl Restores {
         !self.open.is_empty() && self.of_topic(topic).is_some()
     }
 
-    /// Returns `None` unless the restore has ended.
+    /// Returns whether an ended restore was completed, or `None` if the restore is unfinished or unknown.
     pub(crate) fn was_complete(&self, token: u64) -> Option<bool> {
         self.ended
             .iter()

@@ -25,7 +25,7 @@ const NO_USER: u16 = 0;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revocations {
-    /// By [`Sender::user`].
+    /// The revocations of each user, keyed by [`Sender::user`].
     users: BTreeMap<u16, OfUser>,
 }
 
@@ -38,7 +38,8 @@ struct OfUser {
 }
 
 impl OfUser {
-    /// Forgets at least half of the names. Larger steps keep the cost of a revocation constant.
+    /// Forgets the older half of the names, or more. Forgetting many at once keeps the amortised cost of a revocation
+    /// constant.
     fn forget_older_half(&mut self) {
         let mut indexes: Vec<u64> = self.names.values().copied().collect();
         let middle = (indexes.len() - 1) / 2;
@@ -74,7 +75,8 @@ impl Revocations {
             .is_some_and(|user| user.names.contains_key(&name))
     }
 
-    /// Applies the revocation in the entry `log_index`. Afterwards, all users together have at most `max_names`.
+    /// Applies the revocation in the entry `log_index`. Then forgets old names until at most `max_names` remain across
+    /// all users.
     pub(crate) fn revoke(&mut self, revocation: &Revocation, log_index: u64, max_names: usize) {
         let names = &mut self.users.entry(revocation.user).or_default().names;
         for name in &revocation.names {

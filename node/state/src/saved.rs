@@ -30,7 +30,8 @@ use crate::{
 /// The first log format with packed files.
 const PACKED_FORMAT: u32 = 4;
 
-/// Packs consecutive segments. The first segment, and the first after a gap, can be read without an earlier file.
+/// Encodes each segment as patches against the previous one. If the packer has not seen the previous segment, it writes
+/// a file that can be read on its own.
 #[derive(Default)]
 pub struct Packer {
     next_index: u64,
@@ -75,7 +76,8 @@ fn without_cut(checkpoint: &Checkpoint) -> Bytes {
     plain.encode()
 }
 
-/// A value in the form in which its file had it. An encoded one is decoded only if no later file replaces it.
+/// A value from an index file, either decoded or still encoded. Decoding is put off, because a later file may replace
+/// the value.
 enum Kept<T> {
     Decoded(T),
     Encoded(Bytes),
@@ -102,7 +104,7 @@ pub struct SegmentChanges {
     checkpoint: Kept<Checkpoint>,
     cut: (Option<LogId>, Option<u64>),
     consumers: Changes<Key, Kept<Arc<Consumer>>>,
-    /// Without the consumers.
+    /// The segment's delta. Its consumers have been moved to `consumers`.
     delta: Delta,
 }
 
@@ -145,7 +147,8 @@ impl SavedState {
         Ok(saved)
     }
 
-    /// Reads what [`Packer::pack`] has written for the next segment. Fails if it was made for another state.
+    /// Decodes the output of [`Packer::pack`] for the next segment. Fails if the patches were made against a different
+    /// state.
     pub fn unpack(&self, checkpoint: Bytes, delta: Bytes) -> Result<SegmentChanges, DecodeError> {
         let mut reader = Reader::new(checkpoint);
         let cut = reader.get("retention cut")?;
@@ -173,7 +176,7 @@ impl SavedState {
         })
     }
 
-    /// Adds the next segment. After an error, the sum is of no use.
+    /// Adds the changes of the next segment. After an error, the caller must discard `self`.
     pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
         self.checkpoint = changes.checkpoint;
         // The log may have been cut again after the segment was saved. The snapshot then has the newer cut.
@@ -199,7 +202,8 @@ impl SavedState {
         Ok((checkpoint, self.sum))
     }
 
-    /// Returns the state. `ids` are those of its dedup window, and `segments` those that were added, oldest first.
+    /// Builds the state. `ids` fills the dedup window. `segments` describes the segments that were passed to `add`,
+    /// oldest first.
     pub fn into_state(
         self,
         limits: StateLimits,

@@ -1,4 +1,4 @@
-//! Turns the parts of the state into what is saved, and back: sealed index segments, checkpoints and snapshots.
+//! Saves the state as sealed index segments, checkpoints and snapshots, and restores the state from them.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -59,7 +59,8 @@ impl State {
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         topics.notes_causes = format.at_least(4);
-        // The files of the first release lack this. In format 1, the log is cleaned exactly as far as it is expired.
+        // The files of the first release lack `uncleaned`. In format 1, it is the first entry that retention has not
+        // deleted.
         let uncleaned = if format.at_least(2) {
             checkpoint.uncleaned
         } else {
@@ -145,7 +146,7 @@ impl State {
             segment: grown.first_index,
             uncleaned: grown.uncleaned,
         };
-        // Format 1 gives all records of a sealed segment one time.
+        // In format 1, all records of a segment count as stored at the time of sealing.
         let rounded_ms = (!self.is_format_2()).then_some(self.clock_ms);
         let (topics, runs) = self.topics.seal(since, rounded_ms);
         let (ids, long_ids) = self.ids.seal();
@@ -259,7 +260,8 @@ impl State {
         (self.ids.window.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
     }
 
-    /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.
+    /// Returns a snapshot of the current state, for tests. A real node builds snapshots from its index files, and only
+    /// when it cuts the log.
     pub fn snapshot(&self) -> Snapshot {
         let mut topics = BytesMut::new();
         for (name, topic) in self.topics.with_hidden(Bound::Unbounded) {

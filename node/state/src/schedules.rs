@@ -34,7 +34,7 @@ use crate::{
 /// The encoded size of a [`PastRun`] is at most this.
 const RUN_BYTES: usize = 48;
 
-/// All schedules. The methods return each with its name.
+/// All schedules of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedules {
     /// The schedules by their keys.
@@ -50,7 +50,7 @@ pub struct Schedules {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OfTopic {
     keys: BTreeSet<Arc<str>>,
-    /// By the offsets of their remembered runs.
+    /// Maps the offset of each remembered run to the key of its schedule.
     by_offset: BTreeMap<u64, Arc<str>>,
 }
 
@@ -80,7 +80,7 @@ impl Schedules {
         self.by_name.get(name)
     }
 
-    /// Returns a schedule of `topic`, in whichever form it was declared.
+    /// Returns the schedule `name` of `topic`, whether it belongs to the queue or to the cluster.
     pub fn in_topic(&self, topic: &str, name: &str) -> Option<&Scheduled> {
         self.by_name.get(&self.key(topic, name)?)
     }
@@ -95,7 +95,8 @@ impl Schedules {
         self.by_name.iter().map(|(key, known)| (name_of(key), known))
     }
 
-    /// Returns a schedule's name in the list of all schedules: `<queue>/<name>` if it belongs to a queue and shares its name.
+    /// Returns the name under which a schedule is listed. A queue's schedule is listed as `<queue>/<name>` if another
+    /// schedule has the same name.
     pub fn listed_name<'a>(&self, name: &'a str, known: &Scheduled) -> Cow<'a, str> {
         if known.belongs_to_queue() && self.only(name).is_none() {
             format!("{}/{name}", known.schedule.topic).into()
@@ -130,7 +131,8 @@ impl Schedules {
             .cloned()
     }
 
-    /// Applies a record of `topic` that is no run.
+    /// Applies an operation that sets, deletes, pauses, moves or resumes a schedule of `topic`. Runs go through
+    /// `end_run`.
     pub(crate) fn change(&mut self, log_index: u64, topic: &str, op: &ScheduleOp) -> ScheduleOutcome {
         let (name, known) = (&op.name, self.in_topic(topic, &op.name));
         match (&op.action, self.key(topic, name)) {
@@ -192,7 +194,7 @@ impl Schedules {
         ScheduleOutcome::Changed
     }
 
-    /// Adds a schedule from a backup, and pauses it. If another topic has its name, the name gets a number.
+    /// Adds a schedule from a backup, and pauses it. If its name is taken, appends a number to the name.
     pub(crate) fn restore(
         &mut self,
         log_index: u64,
@@ -220,7 +222,8 @@ impl Schedules {
         }
     }
 
-    /// Ends the pauses that a restore of `topic` has begun. As after an outage, each schedule makes up for one missed run.
+    /// Resumes the schedules of `topic` that a restore has paused. As after an outage, each schedule makes up for one
+    /// missed run.
     pub(crate) fn resume_restored(&mut self, log_index: u64, topic: &str) {
         for key in self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys) {
             if self.by_name[key].awaits_group {
@@ -251,7 +254,8 @@ impl Schedules {
         ScheduleOutcome::Changed
     }
 
-    /// Notes what has become of a run. A run that was due brings the `plan` for the next one.
+    /// Records the outcome of a run. `plan` is the plan for the next run, or `None` if this run was requested outside
+    /// the schedule.
     pub(crate) fn end_run(&mut self, now: Now, topic: &str, name: &str, run: PastRun, plan: Option<Plan>) {
         let key = self.key(topic, name).expect("a run has found its schedule");
         let mut known = self.remove(&key).expect("each indexed key has a schedule");
@@ -270,7 +274,8 @@ impl Schedules {
         self.insert(key, known);
     }
 
-    /// Notes how the job at `offset` has ended, if it is a run that its schedule remembers. Any other job costs at most two look-ups.
+    /// Records how the job at `offset` ended, if the job is a remembered run of a schedule. For other jobs, the call
+    /// costs at most two lookups.
     pub fn note_state(&mut self, topic: &str, offset: u64, status: JobStatus) {
         if let Some(key) = self.by_topic.get(topic).and_then(|of| of.by_offset.get(&offset)) {
             self.by_name.edit(key, |known| {
@@ -281,7 +286,7 @@ impl Schedules {
         }
     }
 
-    /// Removes the schedules of a topic as far as `work` allows. Returns whether none is left.
+    /// Removes schedules of `topic` until the budget `work` is used up. Returns true if all are removed.
     pub(crate) fn remove_some(&mut self, topic: &str, work: &mut Work) -> bool {
         while let Some(key) = self.by_topic.get(topic).and_then(|of| of.keys.first()).cloned() {
             if !work.take(Work::REMOVAL) {

@@ -1,6 +1,7 @@
-//! Moves times of the replicated clock: past the gap after a backup, or onto the clock of another cluster.
+//! Shifts times of the replicated clock during a restore, to account for the time since the backup or to convert them
+//! to another cluster's clock.
 
-/// The time `from_ms` becomes `to_ms`.
+/// A constant shift that maps the time `from_ms` to `to_ms`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shift {
     pub from_ms: u64,
@@ -8,7 +9,7 @@ pub(crate) struct Shift {
 }
 
 impl Shift {
-    /// The highest time means never, and stays. A time before the start of the new clock becomes 0.
+    /// Shifts the time `ms`. `u64::MAX` means "never" and is unchanged. A result below zero becomes 0.
     pub(crate) fn of(self, ms: u64) -> u64 {
         if ms == u64::MAX {
             ms
@@ -17,7 +18,7 @@ impl Shift {
         }
     }
 
-    /// Like [`Self::of`], for a time that is 0 if there is none.
+    /// Like [`Self::of`], but 0 means "not set" and is unchanged.
     pub(crate) fn of_any(self, ms: u64) -> u64 {
         if ms == 0 { ms } else { self.of(ms) }
     }

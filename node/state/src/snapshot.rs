@@ -20,7 +20,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Marks the whole log up to this state as deleted, by the decision in `cut_entry` (see [`crate::UpkeepState::cut_entry`]).
+    /// Marks the log as deleted up to the snapshot's last entry. `cut_entry` is the entry that decided this cut (see
+    /// [`crate::UpkeepState::cut_entry`]).
     #[must_use]
     pub fn at_cut(mut self, cut_entry: Option<u64>) -> Self {
         self.checkpoint.cut = self.checkpoint.applied;

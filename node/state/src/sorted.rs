@@ -21,7 +21,8 @@ pub(crate) fn partition_point(
     start
 }
 
-/// Moves `name` from the rank `old` to the rank `new`. Without a rank, it is not in the set.
+/// Replaces `(old, name)` with `(new, name)` in `set`. `None` means that there is nothing to remove, or nothing to
+/// insert.
 pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     set: &mut BTreeSet<(T, N)>,
     name: &N,
@@ -36,7 +37,7 @@ pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     }
 }
 
-/// Adds 1 to the count of `name`, or subtracts it. The map has no count of 0.
+/// Increments the count of `name` if `adds` is true, and otherwise decrements it. A count that reaches 0 is removed.
 pub(crate) fn recount<N: Ord + Clone>(counts: &mut BTreeMap<N, usize>, name: &N, adds: bool) {
     let count = counts.entry(name.clone()).or_default();
     *count = if adds { *count + 1 } else { *count - 1 };

@@ -1,5 +1,5 @@
-//! The replicated state of the streams of NATS clients. A stream's messages are the records of its topic, so this state
-//! has only their definitions, their clock and the tasks of the leader.
+//! The replicated state of NATS streams: their definitions, their clock, and the leader tasks. A stream's messages are
+//! not here, because they are the records of its topic.
 
 mod changes;
 mod cluster_time;
@@ -31,23 +31,26 @@ pub const MAX_STREAM_SUBJECTS: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stream {
-    /// The log entry that created the stream. It tells the stream from a deleted one of the same name.
+    /// The index of the log entry that created the stream. It distinguishes the stream from a deleted one of the same
+    /// name.
     pub id: u64,
     /// The log entry that last defined the stream.
     pub revision: u64,
     /// The cluster time of the creation, in microseconds since the Unix epoch.
     pub created_us: i64,
     pub definition: Arc<StreamDefinition>,
-    /// The id of the newest message. Empty if its publisher chose none. After an erasure of the message, see [`hashed`].
+    /// The id of the newest message, or empty if its publisher chose none. Erasing the message replaces the id with a
+    /// hash, see [`hashed`].
     pub(crate) last_id: String,
     /// The cluster time of the newest message, even if that is deleted.
     pub last_us: Option<i64>,
 }
 
-/// Begins a hashed id. No header of a NATS message can contain it.
+/// The prefix that marks a hashed id. No real id has it, because a NATS header cannot contain a newline.
 const HASHED: char = '\n';
 
-/// Returns the hash that replaces an erased id. It is enough to check the last id that a publisher expects.
+/// Returns the hash that replaces an erased id. With the hash, the stream can still check a publisher's expected last
+/// id.
 fn hashed(id: &str) -> String {
     format!("{HASHED}{}", &blake3::hash(id.as_bytes()).to_hex()[..32])
 }
@@ -77,12 +80,13 @@ pub struct Streams {
     pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
     /// The serial number of the last leader task or advisory.
     last_serial: u64,
-    /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
+    /// `(subject pattern, stream)` for the streams that store advisories. `derive` computes this field and
+    /// `longest_window_ms` from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
     /// The tasks are saved in the deltas, not in the checkpoint.
     pub tasks: LeaderTasks,
-    /// What the current entry tells the subscribers of core NATS.
+    /// The events of the current entry, to be sent to core NATS subscribers.
     pub(crate) news: Vec<News>,
 }
 
@@ -102,7 +106,7 @@ impl Streams {
             .is_some_and(|stream| stream.definition.rules.by_interest)
     }
 
-    /// Returns what a checkpoint has of the streams.
+    /// Returns a copy for a checkpoint, without the leader tasks and `news`.
     pub(crate) fn without_tasks(&self) -> Self {
         Self {
             by_name: self.by_name.clone(),
@@ -156,7 +160,7 @@ impl Streams {
         self.by_name.len() * size_of::<Stream>()
     }
 
-    /// Deletes a stream, if the topic `name` is one.
+    /// Deletes the stream `name`. For a plain topic, only removes its scheduled review.
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
         self.reviews.remove(name);
         self.copies.remove(name);

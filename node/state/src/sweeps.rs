@@ -26,18 +26,18 @@ pub(super) fn work_per_entry() -> Work {
     Work(small_records() * Work::REMOVAL)
 }
 
-/// A purge of this many records fits into one entry.
+/// Returns how many records a purge can delete within one entry.
 pub(super) fn small_records() -> u64 {
     if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
-/// Returns the budget that a request gets even if its entry has none left. It is enough to purge the whole history of a key
-/// in a bucket.
+/// Returns the minimum budget of a request, which applies even if the entry's budget is used up. It suffices to purge
+/// all versions of one key in a NATS key-value bucket.
 pub(super) fn least_work() -> Work {
     Work(work_per_entry().0 / 32)
 }
 
-/// While this many sweeps wait, requests that could add one are refused.
+/// Maximum number of unfinished sweeps. At this limit, requests that could add a sweep are refused.
 const MAX_SWEEPS: usize = 4_096;
 
 /// The unfinished sweeps. They take turns.
@@ -46,18 +46,20 @@ pub struct Sweeps {
     queue: VecDeque<Sweep>,
     /// The topics of the sweeps with [`Task::Deletion`].
     deleting: BTreeSet<Arc<str>>,
-    /// The log entry, the topic and [`Sweep::uncounted`] of the sweeps that ended last. They decide nothing.
+    /// `(log index, topic, uncounted records)` for the sweeps that ended last, see [`Sweep::uncounted`]. This list only
+    /// serves replies, and never affects `apply`.
     ended: VecDeque<(u64, Arc<str>, u64)>,
-    /// The work that is left for the requests of the current entry.
+    /// The remaining work budget for the requests of the current entry.
     pub(super) work: Work,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sweep {
     pub topic: Arc<str>,
-    /// The log entry of the request, or the highest number if there is none.
+    /// The log entry of the request that started the sweep, or `u64::MAX` if no request did.
     pub log_index: u64,
-    /// The deleted records that the request's outcome does not count. `None` if it counts all in advance.
+    /// How many records the sweep has deleted beyond the count in the request's outcome. `None` if the outcome already
+    /// had the full count.
     pub uncounted: Option<u64>,
     pub task: Task,
 }
@@ -66,21 +68,22 @@ pub(super) struct Sweep {
 pub(super) enum Task {
     /// Deletes the records that a purge selects. If the flag is set, [`Self::Pending`] follows.
     Records(Purge, bool),
-    /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on. The pattern has
-    /// the subjects of the purge, if one was the cause.
+    /// Removes deleted messages from the pending messages of the stream's consumers. The fields are
+    /// `(next consumer, next offset, purged subjects)`. The subjects are set only after a purge.
     Pending(Arc<str>, u64, Option<Pattern>),
-    /// Makes the topic's groups follow the deletion of their pending records, from this group and offset on. It looks only at
-    /// records below the last offset.
+    /// Updates the topic's groups after their pending records were deleted. The fields are
+    /// `(next group, next offset, end offset)`. The end is exclusive.
     Jobs(Arc<str>, u64, u64),
-    /// Cancels the redriven jobs that a purge selects, from this consumer and [`Purge::next`] on. Otherwise, they would still
-    /// be delivered from their dead letters.
+    /// Cancels the redriven jobs that match a purge, which would otherwise still be delivered from their dead letters.
+    /// Continues at the given consumer and at [`Purge::next`].
     Redriven(Key, Purge),
-    /// Finds the records from this offset on that were ended before the topic had `retention: done`. The consumer is the one whose
-    /// dead letters they are.
+    /// Finds the records whose jobs ended before the topic got `retention: done`. The fields are
+    /// `(next offset, owner)`. In a dead-letter topic, the owner is the consumer that wrote the letters.
     Ended(u64, Option<Key>),
-    /// Deletes the messages that no consumer needs, from this offset on. If the flag is set, it then begins again.
+    /// Deletes the messages that no consumer needs. The fields are `(next offset, again)`. If `again` is set, a second
+    /// pass follows.
     Unwanted(u64, bool),
-    /// Ends the schedules below the stream's first message.
+    /// Removes the leader's schedule tasks whose messages were deleted from the start of the stream.
     Schedules,
     /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
@@ -95,7 +98,7 @@ impl Sweeps {
         self.queue.len() >= MAX_SWEEPS
     }
 
-    /// Returns whether a request for `topic` in the entry `log_index` or before it is unfinished.
+    /// Returns whether `topic` has an unfinished sweep that was requested at or before the entry `log_index`.
     pub(super) fn has(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
         self.queue.iter().any(is_meant)
@@ -107,7 +110,8 @@ impl Sweeps {
         self.deleting.contains(topic)
     }
 
-    /// Returns the number of deleted records that the outcome of a request did not count, once its sweeps have ended.
+    /// Returns how many more records the request in the entry `log_index` has deleted than its outcome reported.
+    /// Returns `None` while its sweeps are unfinished.
     pub(super) fn uncounted(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended
@@ -116,7 +120,7 @@ impl Sweeps {
         (!self.has(topic, log_index)).then(|| own.map(|(.., uncounted)| uncounted).sum())
     }
 
-    /// Returns what a checkpoint has of the sweeps.
+    /// Returns a copy for a checkpoint, with only the unfinished sweeps.
     pub(super) fn unfinished(&self) -> Self {
         Self {
             queue: self.queue.clone(),
@@ -170,5 +174,5 @@ impl Sweeps {
     }
 }
 
-/// `Some` if a request continues as a sweep, with the number of records still to delete, or 0 if that is unknown.
+/// `Some(count)` if a request continues as a sweep. `count` is the number of records still to delete, or 0 if unknown.
 pub(super) type Unfinished = Option<u64>;

@@ -1,5 +1,8 @@
-//! The tracked records of a topic: those with a key or a time to live. Only such records can be deleted from the middle
-//! of a topic, so only they take memory one by one.
+//! A topic's *table* has one *row* for each *tracked* record, such as a record with a key or a time to live. Only
+//! tracked records can be deleted from the middle of a topic, so only they need memory for each record.
+//!
+//! A *lasting* row never expires. A *released result* is a job's result in the topic `results.<queue>`. `table/row.rs`
+//! defines *light* rows.
 
 mod form;
 mod keys;
@@ -28,7 +31,8 @@ pub(crate) use self::{
 };
 use crate::{Invariant, mutant};
 
-/// If a trim leaves at most this many rows, they are copied into a new table instead of deleting all other rows one by one.
+/// Returns the threshold for a fast trim. If at most this many rows remain, the trim copies them into a new table
+/// instead of deleting the other rows one by one.
 fn few_rows() -> usize {
     if mutant::has_tiny_steps() { 2 } else { 256 }
 }
@@ -39,11 +43,11 @@ pub struct Table {
     rows: List<7, false>,
     keys: Keys,
     lanes: Vec<lanes::LaneIndex>,
-    /// Whether a row has had terms. This only spares look-ups, and can differ between nodes.
+    /// Whether any row has ever had `DeliveryTerms`. The flag only avoids lookups, so it may differ between nodes.
     has_terms: bool,
     /// `None` until a row has a priority.
     priorities: Option<Box<priorities::PriorityIndex>>,
-    /// The time at which each record with a time to live expires, and its offset.
+    /// `(expiry time, offset)` of each record that has a time to live.
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
     /// The offsets of the rows that are released results.
@@ -55,9 +59,10 @@ pub struct Table {
     pub(super) sweep_offset: Option<u64>,
     /// Sealed index segments contain the rows up to this offset.
     saved_offset: u64,
-    /// The saved rows that were deleted from the middle since the last segment was sealed.
+    /// The offsets of deleted rows that an earlier segment has saved. The next sealed segment must record these
+    /// deletions. Deletions at the topic's start are not listed.
     removed: Vec<u64>,
-    /// The rows that the current change of the topic has deleted from the middle.
+    /// The offsets that the current `Topics::edit` has deleted from the middle of the topic.
     pub(super) dropped: Vec<u64>,
     /// The number of dropped rows that were replaced by newer records of their keys.
     pub(super) displaced: u64,
@@ -101,7 +106,7 @@ impl Table {
         Some(self.row(self.rows.get(offset)?))
     }
 
-    /// Returns the terms of a row, if it has any.
+    /// Returns the priority and attempt limit of the row at `offset`, or `None` if both have their defaults.
     pub(crate) fn terms_of(&self, offset: u64) -> Option<DeliveryTerms> {
         let row = self.has_terms.then(|| self.get(offset))??;
         (row.terms != DeliveryTerms::NONE).then_some(row.terms)
@@ -158,8 +163,8 @@ impl Table {
         self.expiries.first().copied()
     }
 
-    /// Checks the next row of a sweep: if its key has more than `keep` records, deletes the oldest one. Returns false if
-    /// no sweep is in progress.
+    /// Does one step of applying a lower `keep_per_key`: visits the next row, and deletes old records of its key beyond
+    /// `keep`. Returns false if no such pass is in progress.
     pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
         let Some(offset) = self.sweep_offset else {
             return false;
@@ -195,7 +200,7 @@ impl Table {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // A row with a corrected date is read twice.
+        // The offset can be below `lasting_below`: a row whose date was corrected is loaded again from a later delta.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.pass_lasting();
@@ -208,7 +213,7 @@ impl Table {
         });
     }
 
-    /// Shortens each time to live, at most to a millisecond.
+    /// Shortens each time to live by `by_ms`, but leaves at least one millisecond.
     pub(super) fn shorten_lives(&mut self, by_ms: u64) {
         self.change_times(0, |row| {
             (
@@ -218,7 +223,8 @@ impl Table {
         });
     }
 
-    /// Gives the rows from the entry `first_index` on the time and the time to live that `change` returns.
+    /// Changes the times of the rows from the log entry `first_index` on. `change` returns a row's new
+    /// `(clock_ms, ttl_ms)`.
     fn change_times(&mut self, first_index: u64, change: impl Fn(Row<'_>) -> (u64, u64)) {
         let mut unsaved = self.saved_offset + 1;
         let newest = self
@@ -246,7 +252,8 @@ impl Table {
             }
             self.rows.push(row.numbers(key_id(numbers)));
         }
-        // The next checkpoint replaces the saved rows from the first changed one on.
+        // Mark the saved rows from the first changed one on as removed and unsaved, so that the next segment saves them
+        // again.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
@@ -257,7 +264,7 @@ impl Table {
         self.lasting_rows > 0
     }
 
-    /// Returns the oldest row that can expire, provided that the very oldest cannot.
+    /// Returns the oldest row that can expire. Call this only if the table's first row is lasting.
     pub(super) fn first_expiring(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }
@@ -295,8 +302,8 @@ impl Table {
         self.starting_at(start).nth(few_rows()).is_none()
     }
 
-    /// A fast [`Self::trim`] for a large table of which few rows remain. Returns the old table, or `None` without a change in
-    /// any other case.
+    /// A fast [`Self::trim`] that copies the remaining rows into a new table, and returns the old table. Does nothing
+    /// and returns `None` if the table is small or many rows would remain.
     pub(super) fn keep_few_from(&mut self, start: u64) -> Option<Self> {
         if self.records() <= 2 * few_rows() as u64 || !self.has_few_from(start) {
             return None;

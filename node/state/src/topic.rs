@@ -33,8 +33,8 @@ use crate::{Invariant, invariant::Checked};
 
 const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
 
-/// Records with consecutive offsets that have neither a key nor a time to live. All count as equally large, and as
-/// being as young as the last one.
+/// Records with consecutive offsets that have neither a key nor a time to live. Each record is treated as having the
+/// span's average size and the time of its newest record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     first: u64,
@@ -52,15 +52,15 @@ struct Span {
 pub struct Topic {
     /// The offset of the newest record, even if that is deleted. 0 before the first record.
     pub high_watermark: u64,
-    /// All records below this offset are deleted. A record that is replaced under its key or that expires by its own
-    /// time to live leaves a gap and does not move this offset, so it ends no subscription.
+    /// All records below this offset are deleted. Replacing a key's record, or expiring a record by its own time to
+    /// live, only leaves a gap. This offset does not move then, so no subscription ends because of such a deletion.
     pub log_start_offset: u64,
     /// The index of the last log entry with a record of the topic.
     pub last_log_index: u64,
-    /// The log entry at which the offsets began at 1, or 0 in log format 1. Records of this name in earlier entries
-    /// belong to a deleted topic.
+    /// The log entry at which the topic's offsets began at 1. Always 0 in log format 1. Earlier entries with this topic
+    /// name belong to a deleted topic.
     pub created_index: u64,
-    /// Oldest first.
+    /// The records that have no row in the table, oldest first.
     spans: VecDeque<Span>,
     span_records: u64,
     span_bytes: u64,
@@ -77,7 +77,7 @@ pub struct Topic {
 /// The fields that most topics do not need.
 #[derive(Clone, Debug, Default)]
 struct Rare {
-    /// `None` for the default.
+    /// The topic's settings, or `None` if they equal the defaults.
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
     ends: Option<Box<Ends>>,
@@ -85,9 +85,9 @@ struct Rare {
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// Set if the records age by cluster time: the cluster's downtime before that was turned on. The topic's clock is the
-    /// replicated clock plus all later downtime. An import makes this value negative, so that records can be older than the
-    /// cluster.
+    /// The cluster's total downtime at the moment when the topic began to age by cluster time. `None` if it does not
+    /// age that way. The topic's clock is the replicated clock plus all later downtime. An import makes this value
+    /// negative, so that records can be older than the cluster.
     uncounted_ms: Option<i64>,
 }
 
@@ -96,7 +96,7 @@ impl Span {
         self.first + u64::from(self.count)
     }
 
-    /// Returns the size of `records` of the span's records.
+    /// Returns the span's average record size multiplied by `records`.
     fn bytes_of(self, records: u64) -> u64 {
         u64::from(self.bytes) * records / u64::from(self.count)
     }
@@ -162,7 +162,8 @@ impl Topic {
         self.log_start_offset + self.records() <= self.high_watermark
     }
 
-    /// Returns whether the record that was first written to the entry `log_index` with this `offset` is still stored.
+    /// Returns whether the record at `offset` is still stored. `log_index` is the record's address, which rules out
+    /// records of a deleted topic with the same name.
     pub fn holds(&self, offset: u64, log_index: u64) -> bool {
         log_index >= self.created_index && self.next_stored(offset) == Some(offset)
     }

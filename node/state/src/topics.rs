@@ -1,5 +1,7 @@
 //! All topics by name. Every change goes through [`Topics::edit`], which keeps the totals and the timers up to date, so
 //! that unused topics cost no work.
+//!
+//! A *released result* is a job's result that is stored in the topic `results.<queue>`.
 
 use std::{
     cmp::Reverse,
@@ -45,7 +47,7 @@ pub struct Totals {
     pub tracked_records: u64,
     /// The tracked records that count for the cluster's limit. See [`crate::Row::is_light`].
     pub limited_records: u64,
-    /// An estimate of the records that nobody has ended, in the topics with `retention: done`.
+    /// The estimated number of unfinished jobs in the topics with `retention: done`.
     pub open_jobs: u64,
     /// The released results: the results of jobs that are stored in `results.<queue>`.
     pub results: u64,
@@ -71,31 +73,34 @@ struct Summary {
     totals: Totals,
     /// The topics whose records expire, by the time of the next expiry.
     due: BTreeSet<(u64, Arc<str>)>,
-    /// The same for topics that age by cluster time. These times include the cluster's whole downtime.
+    /// Like `due`, for topics that age by cluster time. Each time is the replicated clock plus the cluster's total
+    /// downtime.
     aged: BTreeSet<(u64, Arc<str>)>,
-    /// The topics that keep done records, by the time at which the next one may go.
+    /// The topics that keep done records, sorted by when their next done record is due for deletion.
     done: BTreeSet<(u64, Arc<str>)>,
     /// The topics with released results, by the time at which the oldest one was stored.
     results: BTreeSet<(u64, Arc<str>)>,
     /// The deleted topics, by the time of the deletion.
     deleted: BTreeSet<(u64, Arc<str>)>,
-    /// The topics that were written last. The list has spare rows for those that get deleted.
+    /// The most recently written topics. The set holds more than `/status` shows, so that enough remain when some are
+    /// deleted.
     latest: BTreeSet<(Reverse<u64>, Arc<str>)>,
 }
 
 /// All topics.
 #[derive(Clone, Debug, Default)]
 pub struct Topics {
-    /// The box makes the unused places in the tree's nodes small.
+    /// The topics are boxed, so that unused capacity in the B-tree's nodes wastes little memory.
     by_name: BTreeMap<Arc<str>, Box<Topic>>,
     summary: Summary,
     /// The topics that changed in the growing segment.
     changed: Vec<Arc<str>>,
-    /// Whether the log has format 4, in which topics note why records are deleted.
+    /// Whether topics record why their records are deleted. True from log format 4 on.
     pub(crate) notes_causes: bool,
-    /// The topics that have lost records in the current entry, with the offsets above their start.
+    /// The topics from which the current entry has deleted records. Each has the offsets that were deleted from its
+    /// middle.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
-    /// The same for records that were deleted because consumers are done with them.
+    /// Like `losses`, for records that were deleted because consumers are done with them.
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
     /// See [`Self::take_garbage`].
     garbage: Vec<Table>,
@@ -211,7 +216,7 @@ impl Topics {
             .filter(|(name, _)| ***name != *NOTES_TOPIC)
     }
 
-    /// Like [`Self::starting_at`], with the topic of the jobs' notes.
+    /// Like [`Self::starting_at`], but includes the hidden topic that stores the notes of jobs.
     pub(crate) fn with_hidden<'a>(
         &'a self,
         start: Bound<&str>,
@@ -255,13 +260,13 @@ impl Topics {
         self.edit_for(Cause::Settings, name, created_index, change)
     }
 
-    /// Changes a known topic to delete records on request.
+    /// Runs `change` on a known topic. The records that it deletes count as cancelled.
     pub(super) fn cancel<T>(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic) -> T) -> T {
         self.edit_for(Cause::Purge, name, 0, change)
     }
 
-    /// Changes a known topic to delete records that no consumer waits for. Returns the offsets that were deleted from the
-    /// topic's middle.
+    /// Runs `change` on a known topic. The records that it deletes count as consumed. Returns the offsets that were
+    /// deleted from the topic's middle.
     pub(super) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
         let dropped = self.edit_for(Cause::Consumption, name, 0, |topic| {
             change(topic);
@@ -310,13 +315,14 @@ impl Topics {
         result
     }
 
-    /// Changes the topic of a message, and creates it first if necessary.
+    /// Runs `change` on a topic that is about to be written to. Creates the topic first if it is unknown or deleted.
     pub(super) fn open<T>(&mut self, name: &Arc<str>, now: Now, change: impl FnOnce(&mut Topic) -> T) -> T {
-        // In format 1, no topic begins twice, and none has settings.
+        // Format 1 needs no `created_index`, because a topic's offsets never restart. It also has no topic settings.
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
             topic.undelete();
-            // A conversation has settings from its start, so that the cluster's `retention` spares it.
+            // Give a conversation's topic default settings, because the cluster's `retention` skips topics that have
+            // settings.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
                 topic.configure(TopicPolicy::default());
             }
@@ -344,8 +350,8 @@ impl Topics {
         }
     }
 
-    /// Extends a topic's index of the lanes with this number of `parts` up to the offset `end`. With 0 parts, no index is
-    /// needed.
+    /// Extends a topic's lane index up to the offset `end`. `parts` is the number of key parts in a lane's name. With 0
+    /// parts, no index is needed.
     pub(super) fn index_lanes(&mut self, name: &str, parts: u64, end: u64) {
         if let Some(table) = self
             .by_name
@@ -364,7 +370,8 @@ impl Topics {
             .extend(table.and_then(|table| table.drop_lanes(is_needed)));
     }
 
-    /// Returns the tables of purged topics. Freeing millions of rows takes seconds, so it must not hold the lock.
+    /// Takes the discarded tables of purged topics. The caller must drop them outside the state's lock, because freeing
+    /// millions of rows takes seconds.
     pub fn take_garbage(&mut self) -> Vec<Table> {
         std::mem::take(&mut self.garbage)
     }
@@ -377,7 +384,7 @@ impl Topics {
         std::mem::take(&mut self.losses)
     }
 
-    /// Returns the topic whose next done record may go first, and the time for that.
+    /// Returns `(due time, topic)` for the done record that is due for deletion next.
     pub fn next_done(&self) -> Option<(u64, &Arc<str>)> {
         self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
     }
@@ -400,7 +407,7 @@ impl Topics {
         }
     }
 
-    /// Makes all done records due.
+    /// Makes all done records due for deletion now, regardless of `keep_done_ms`.
     pub(super) fn hurry(&mut self) {
         for (_, name) in self.summary.done.clone() {
             self.edit(&name, 0, Topic::hurry);
@@ -419,8 +426,8 @@ impl Topics {
             .min()
     }
 
-    /// Changes the topics from `first` on without saving them, for a change that [`super::Delta`] repeats when it is read.
-    /// Stops when `change` returns false, and returns that topic's name.
+    /// Runs `change` on the topics from the name `first` on, without marking them for saving. Use this only for changes
+    /// that reading a [`super::Delta`] repeats. Stops when `change` returns false, and returns that topic's name.
     pub(super) fn edit_from(
         &mut self,
         first: &str,
@@ -467,7 +474,8 @@ impl Topics {
         Some((name, row))
     }
 
-    /// Forgets the topic that was deleted first, if its time is over or more than `limit` topics are deleted.
+    /// Forgets the topic that was deleted longest ago, and returns its name. Does so only after `DELETED_TOPIC_MS`, or
+    /// if more than `limit` deleted topics are remembered.
     pub(super) fn forget_next(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
         let deleted = &self.summary.deleted;
         let (deleted_ms, name) = deleted.first()?;

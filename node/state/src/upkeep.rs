@@ -19,7 +19,7 @@ pub(crate) struct Walk {
     expired: Option<u64>,
     /// The log is deleted up to this entry.
     cut: Option<u64>,
-    /// The next topic.
+    /// The name of the topic at which the walk continues.
     next: Arc<str>,
 }
 
@@ -40,12 +40,12 @@ pub struct UpkeepState {
     pub max_ended_jobs: Option<u64>,
     pub chunks: Chunks,
     pub ages: Ages,
-    /// The rest of the current entry, see [`crate::State::begin`].
+    /// The unfinished work of the current entry, see [`crate::State::begin`].
     pub(crate) walk: Option<Walk>,
 }
 
 impl UpkeepState {
-    /// Returns the entry up to which cleaning must still delete the log, see [`Upkeep::Erase`].
+    /// If an [`Upkeep::Erase`] is unfinished, returns its log index. Cleaning must delete the log up to that entry.
     pub fn unerased(&self) -> Option<u64> {
         self.erase_index
             .filter(|index| self.cut.is_none_or(|cut| cut.index < *index))
@@ -95,8 +95,8 @@ impl UpkeepState {
         is_step
     }
 
-    /// Changes the next topics of the current walk, if any. Returns whether this step has completed a walk that deletes
-    /// records.
+    /// Applies the current `Walk`, if any, to the next topics. Returns true if the walk has just finished and was
+    /// deleting records by retention.
     pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
@@ -122,7 +122,8 @@ impl UpkeepState {
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;
         }
-        // A tracked record knows its address. The records of spans were found through the index segment until now.
+        // Remember the chunk of each record that has no table row. Such records were found through their index segment
+        // until now. A row needs no update, because it stores its record's address.
         for copied in chunk
             .records
             .iter()
@@ -152,8 +153,8 @@ impl UpkeepState {
     }
 }
 
-/// Returns the weight of a chunk, computed as a survey would. Otherwise, live copies could look partly dead and be copied
-/// again for ever.
+/// Returns the weight of a chunk, with the same record sizes as `read/survey.rs` uses. With other sizes, a fully live
+/// chunk could look partly deleted, and cleaning would copy it for ever.
 fn weight_of(chunk: &Chunk, topics: &Topics) -> u64 {
     let sizes = chunk.records.iter().map(|copied| {
         let topic = topics.get(&copied.record.topic);

@@ -1,6 +1,6 @@
-//! Estimates the share of the log that records take.
+//! Estimates how much of the log some records occupy. A record's *weight* is the size of its body plus a constant.
 
-/// The weight of a record without its body: about the size of an id and the times.
+/// The weight that each record adds to its body size: roughly the bytes of its id and timestamps.
 const RECORD_WEIGHT: u64 = 64;
 
 pub(super) fn weight(records: u64, bytes: u64) -> u64 {
@@ -16,7 +16,8 @@ pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
 /// Where live records are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Home {
-    /// At this address: in the chunk that covers it, or else in this log entry.
+    /// The records have this address. They are in the chunk that covers the address or, without such a chunk, in the
+    /// log entry with this index.
     Origin(u64),
     /// In the index segment that begins at this log entry.
     Segment(u64),

@@ -48,7 +48,8 @@ impl Directory {
         })
     }
 
-    /// Returns `None` if there is no record with this offset. The topic's first record in the entry has `base_offset`.
+    /// Decodes the record of `topic` at `offset`, or returns `None` if the entry does not contain it. `base_offset` is
+    /// the offset of the topic's first record in the entry.
     pub fn record(
         &self,
         topic: &str,
@@ -65,7 +66,8 @@ impl Directory {
         }))
     }
 
-    /// Returns the records of some topics in the entry's order. Each topic comes with its base offset.
+    /// Returns the records of `topics`, in the entry's order. Each item of `topics` is
+    /// `(name, first offset in the entry)`.
     pub fn records<'a>(
         &self,
         topics: impl IntoIterator<Item = (&'a str, u64)>,

@@ -15,7 +15,7 @@ use wiber_protocol::{
 
 use crate::{Committed, EntryNote, Position, next_lamport};
 
-/// A piece is larger than this only if it is a single record.
+/// Maximum size of a piece. A larger record gets a piece of its own.
 const PIECE_BYTES: usize = 4 << 10;
 
 /// The accepted records of one topic in a log entry, or in a piece of it. Each is decoded only when it is needed.
@@ -54,7 +54,8 @@ pub struct Pieces {
 }
 
 impl Found {
-    /// Returns a visitor of the records from the start of `first` on.
+    /// Returns a callback that collects the topic's records and pieces in `self`. The caller must call it for each
+    /// record of the batch, starting at the piece `first`.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {
@@ -146,7 +147,7 @@ impl Pieces {
         self.all[..behind].last().filter(|_| offset < self.end_offset)
     }
 
-    /// Outlines one piece from its `bytes`. Returns `None` if they do not match the piece's checksum.
+    /// Builds the outline of `piece` from `bytes`. Returns `None` if the bytes do not match the piece's checksum.
     pub fn outline(&self, piece: &Piece, bytes: Bytes, note: &EntryNote) -> Option<Outline> {
         if crc32c::crc32c(&bytes) != piece.checksum {
             return None;

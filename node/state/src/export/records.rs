@@ -1,4 +1,5 @@
-//! Makes the numbered records of a restore, batch by batch.
+//! Turns exported topics into the records of a restore, and sends them in batches. The records are numbered, so that
+//! the cluster applies each only once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,8 @@ use crate::{
 /// A batch ends at this size or this number of records, so that other clients wait only briefly behind it.
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_RECORDS: usize = if cfg!(test) { 7 } else { 1_024 };
-/// More deleted records than this in a row cost a commit instead of fillers.
+/// The longest gap in a topic's offsets that is bridged with filler records. At a longer gap, a new batch begins
+/// instead.
 const MOST_FILLERS: u64 = if cfg!(test) { 2 } else { 64 };
 
 /// Names a record within its topic.
@@ -42,7 +44,7 @@ pub trait Carrier {
     type Error;
 
     fn load(&mut self, topic: &str, address: Address) -> Result<Record, Self::Error>;
-    /// Each batch needs a log entry after that of the batch before.
+    /// Sends a batch to the cluster. The batch must be stored in a later log entry than the previous batch.
     fn send(&mut self, batch: Vec<Record>) -> Result<(), Self::Error>;
 }
 
@@ -97,7 +99,7 @@ impl Export {
         )
     }
 
-    /// Returns the record that gives a restore up.
+    /// Returns the record that aborts a restore.
     pub fn abort(&self, token: u64) -> Record {
         marked(
             Record::default(),
@@ -107,7 +109,7 @@ impl Export {
         )
     }
 
-    /// Sends all records after the first one.
+    /// Sends the rest of the restore, after the cluster has applied the record from `begin`.
     pub fn send<C: Carrier>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
         let (state, queues) = (&self.state, self.queues());
         let joins = state
@@ -115,7 +117,8 @@ impl Export {
             .joins
             .iter()
             .filter(|(_, join)| join.phase != Phase::Removed && queues.contains_key(&join.parent.0));
-        // The ids of other joins are places in the log, and lack the highest bit.
+        // Set the highest bit in the ids of restored joins, so that they cannot collide with ordinary ids, which are
+        // log positions.
         let first_id = 1 << 63 | begun.log_index << 24;
         let mut writer = Writer {
             export: self,
@@ -206,7 +209,8 @@ impl<C: Carrier> Writer<'_, C> {
         }
     }
 
-    /// Reads a record, and leaves out what it once asked of the state.
+    /// Reads a record from the backup. Removes its conditions and operations, which must not be applied a second time.
+    /// In a dead letter, updates the name of the original topic.
     fn load(&mut self, topic: &str, address: Address) -> Result<Record, C::Error> {
         let mut record = self.carrier.load(topic, address)?;
         (record.expect, record.group_op, record.sender) = (None, None, None);
@@ -270,7 +274,7 @@ impl<C: Carrier> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds all cards but those of the delayed jobs.
+    /// Adds the cards of the register `number`. Skips jobs that are still delayed, which `add_delayed` handles.
     fn add_cards(&mut self, number: u64, new: &Arc<str>) -> Result<(), C::Error> {
         for (slot, card) in self
             .export
@@ -288,7 +292,7 @@ impl<C: Carrier> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds the record that `carrying` makes of a card, and then the card's notes.
+    /// Adds a card and then its notes. `carrying` wraps the packed card in a record of the restore.
     fn add_card(
         &mut self,
         queue: &Arc<str>,
@@ -332,7 +336,8 @@ impl<C: Carrier> Writer<'_, C> {
     fn add_delayed(&mut self, old: &Arc<str>, new: &Arc<str>) -> Result<(), C::Error> {
         let state = &self.export.state;
         let mut all: Vec<_> = state.delayed.of_topic(old, "").collect();
-        // Overdue messages are delivered as they arrive, and the successor of a unique job must find its predecessor.
+        // Sort by due time, because the cluster delivers overdue messages as they arrive. A job that waits for a unique
+        // name goes last, so that the job holding the name is restored first.
         all.sort_unstable_by_key(|(_, of)| (of.due == Due::NEVER, of.due, of.origin));
         for (id, waiting) in all {
             let record = self.load(old, Address::Delayed(waiting.origin))?;
@@ -407,7 +412,8 @@ impl<C: Carrier> Writer<'_, C> {
                             print: Child::ANY_PRINT,
                             ..child
                         },
-                        // Nothing would ever tell the parent of this child's end.
+                        // The child's queue is not restored. Mark an open child as lost, or its parent would wait for
+                        // ever.
                         None => Child {
                             end: child.end.or(Some(JobState::Lost)),
                             ..child

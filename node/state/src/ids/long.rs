@@ -1,4 +1,5 @@
-//! The message ids of streams whose duplicate window is longer than the cluster's. Other traffic does not displace them.
+//! Remembers *long ids*: the message ids of streams whose duplicate window is longer than the cluster's dedup window.
+//! They are stored separately, so that the ids of other topics cannot displace them.
 
 use std::collections::BTreeMap;
 

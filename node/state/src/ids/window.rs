@@ -94,8 +94,8 @@ pub struct DedupWindow {
     queue: VecDeque<Remembered>,
     /// The number of the oldest id in the queue. Ids are numbered from 0, in the order in which they were added.
     forgotten: u64,
-    /// Maps the key of each id in the queue to the id's number. There are several tables, so that growing one takes
-    /// only a moment.
+    /// Maps the key of each id in the queue to the id's number. The map is split into several tables, to keep each
+    /// rehash short.
     numbers: Box<[HashTable<u64>; TABLES]>,
     /// For each producer, the highest sequence number that has left the queue.
     pub producers: Forgotten,
@@ -109,8 +109,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Otherwise returns
-    /// `None`. Each `scope` of a topic name has its own ids.
+    /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Returns `None`
+    /// for a new id. `scope` separates the topic's ids from those of a deleted topic with the same name.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
         debug_assert!(
             record.extras().stream_message.is_none(),
@@ -129,7 +129,7 @@ impl DedupWindow {
         })
     }
 
-    /// Returns the id of `record` if it is remembered, whatever the content was.
+    /// Looks up the id of `record` in the window, without comparing the content.
     pub(crate) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
         Some(self.at(self.number_of(key(record, scope))?))
     }
@@ -162,7 +162,8 @@ impl DedupWindow {
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
-        // A stream has a shorter window, so it can store an id again that is still in the queue.
+        // The key may already be in the table: a stream with a shorter duplicate window accepts an id again while the
+        // id is still in the queue.
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_of(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
@@ -183,8 +184,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns when enough ids will have expired for one step of forgetting. Letting more pile up would cause a noticeable
-    /// pause.
+    /// Returns the replicated clock at which more than `IDS_AT_ONCE` ids will have expired. They should be forgotten
+    /// then, because forgetting many more at once would cause a noticeable pause.
     pub fn due_ms(&self) -> Option<u64> {
         const IDS_AT_ONCE: usize = 32_768;
         let id = self.queue.get(IDS_AT_ONCE)?;
@@ -265,7 +266,8 @@ pub(crate) fn key(record: &Record, scope: u64) -> Key {
     }
 }
 
-/// Hashes the concatenation of `parts`. For short input, a [`blake3::Hasher`] costs more than the hash.
+/// Hashes the concatenation of `parts`. Joins them in a buffer, because creating a [`blake3::Hasher`] takes longer than
+/// hashing a short input.
 fn hash_parts(parts: &[&[u8]]) -> blake3::Hash {
     let (mut joined, mut len) = ([0; 128], 0);
     for part in parts {
@@ -292,11 +294,13 @@ fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// Hashes what a retry must repeat. That does not include the expectations, or the other records of an atomic batch.
+/// Hashes the parts of a record that must be identical in a retry. Conditions such as `expect_key` may differ, and so
+/// may the other records of an atomic batch.
 pub(crate) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {
-        // A job without options is the same message whoever sends it, and by whichever verb.
+        // Ignore the fields that depend on the sender or the verb, so that a job without options hashes like a plain
+        // message.
         let terms = extras.terms().map(|terms| Terms {
             user: None,
             may_manage: false,

@@ -81,7 +81,7 @@ impl Index {
         saves.flat_map(Job::segments)
     }
 
-    /// Puts a job that a restart may have interrupted at the front of the queue.
+    /// Queues a job again that a restart may have interrupted. The job runs before all others.
     pub fn resume(&mut self, job: Job) {
         self.jobs.push_front(job);
     }

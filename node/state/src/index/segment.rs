@@ -69,20 +69,21 @@ pub struct Position {
     pub note: EntryNote,
 }
 
-/// The newest index segment, which still grows. Its runs are in [`crate::Topic`].
+/// The newest index segment, which still grows. Each [`crate::Topic`] keeps its own rows of the table `runs` until the
+/// segment is sealed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GrowingSegment {
     pub first_index: u64,
     pub bytes: u64,
     pub weight: u64,
-    /// The share of `bytes` that belongs to topics without settings.
+    /// How many of `bytes` belong to topics without settings, and so count for the cluster's `retention`.
     pub retained_bytes: u64,
     /// The first log entry that was not cleaned when the segment began.
     pub uncleaned: u64,
-    /// Whether the leader has ended the segment with its newest entry.
+    /// Whether the newest entry is a seal, by which the leader ends the segment early.
     pub is_ended: bool,
 
-    /// The number of tracked records that were stored in this segment.
+    /// The number of rows that this segment's records have added to the tables of topics (`table.rs`).
     pub rows: usize,
     pub recent: Recent,
     /// For each log entry, the Lamport time of the last record before the entry.

@@ -1,8 +1,9 @@
-//! The offsets of a topic, as its consumer groups see them.
+//! The offsets of a topic, as consumer groups see them before log format 3.
 //!
-//! A group passes gaps silently, and they take no place in its window. Offsets below the topic's start count like stored
-//! records until the leader skips them, because the members must be told. So no decision about a topic without gaps
-//! depends on its start, which can differ between nodes in log format 1.
+//! A *gap* is left by records that were deleted from the middle of the topic. A group skips gaps silently, and they do
+//! not count towards `GROUP_WINDOW`. Offsets below the topic's start count as stored until the leader skips them,
+//! because the members must be told of the loss. So without gaps, no decision depends on the topic's start. That
+//! matters in log format 1, where the start can differ between nodes.
 
 use super::GROUP_WINDOW;
 use crate::{Topic, Topics};
@@ -51,7 +52,7 @@ impl<'a> Offsets<'a> {
         self.topic.map_or(0, |topic| topic.count(first..u64::MAX))
     }
 
-    /// Returns the last offset of the window that begins at `first`.
+    /// Returns the last offset that a group may deliver while `first` is its oldest unfinished offset.
     pub fn window_end(self, first: u64) -> u64 {
         let without_gaps = first + (GROUP_WINDOW - 1);
         if !self.topic.is_some_and(Topic::has_gaps) || without_gaps >= self.high_watermark {

@@ -41,8 +41,8 @@ impl State {
             .is_some_and(|topic| topic.holds(*offset, origin.log_index))
     }
 
-    /// Returns the offset of the first record of `topic` in a log entry, or `None` if the records belong to a topic that
-    /// is gone. `tables` are those of the entry's segment, if that is sealed.
+    /// Returns the offset of the first record of `topic` in the entry `log_index`, or `None` if the records belong to a
+    /// deleted topic. If the entry's segment is sealed, the caller must pass its `tables`.
     pub fn base_offset(&self, topic: &str, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
         let topic = self
             .topics

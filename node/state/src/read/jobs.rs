@@ -1,6 +1,7 @@
-//! Answers what has become of the jobs of a queue. A card, the group and the topic each know a part of that.
+//! Looks up the jobs of a queue, by combining each job's card with what the group and the topic know.
 //!
-//! The state has no texts but ids and names. So an answer is a [`JobView`], which says where the rest is in the log.
+//! The data, results and errors of jobs are in the log, not in the state. So a lookup returns a [`JobView`], which says
+//! where to read them. A *released result* is a result that is stored in the topic `results.<queue>` instead of a note.
 
 mod search;
 mod steps;
@@ -30,23 +31,25 @@ const EARLY_SHOWN_MS: u64 = 3_600_000;
 /// What the state knows of a job.
 #[derive(Clone, Debug, Default)]
 pub struct JobView {
-    /// Without the data, the result and the whole errors. The id is empty if only the job's message has it.
+    /// The job's record, still without data, result and full error texts. The id is empty if it must be read from the
+    /// job's message.
     pub record: JobRecord,
     pub data: Option<JobData>,
     pub result: StoredResult,
     /// The offset of the note with the error of each attempt in `record`.
     pub errors: Vec<Option<u64>>,
-    /// The dead letter of a job that has no note with an error. The letter may contain the end of the last error.
+    /// The offset of the job's dead letter, if no error is stored as a note. The letter may contain the tail of the
+    /// last error text.
     pub letter: Option<u64>,
     pub due: Option<Due>,
-    /// For an ended job, the replicated clock at about its enqueue, and at its end.
+    /// For an ended job, `(approximate enqueue time, end time)` by the replicated clock.
     pub lifetime_ms: Option<(u64, u64)>,
-    /// The size of the data, and that of the result and the errors.
+    /// The size of the job's data. `note_bytes` is the total size of its result and errors.
     pub data_bytes: u64,
     pub note_bytes: u64,
-    /// How long the job wants its result kept, or 0.
+    /// How long to keep the result, if the job has set this option. Otherwise 0.
     pub keep_result_ms: u64,
-    /// Whether the job came by `ENQUEUE`.
+    /// Whether the job was created with the verb `ENQUEUE`.
     pub is_enqueued: bool,
 }
 
@@ -71,17 +74,19 @@ impl State {
         (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
     }
 
-    /// Returns the offset below which the jobs of a queue are not found by their ids, if any such job may be left.
+    /// Returns the first offset of the queue's register, if jobs from before the register may remain. Those older jobs
+    /// cannot be found by id.
     pub fn end_of_older_jobs(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.number_of(queue)?);
         self.older_job_below(register, u64::MAX)
             .map(|_| register.first_offset)
     }
 
-    /// Finds a job. `now_ms` is the replicated clock as far as the node knows it.
+    /// Finds a job by its id or serial. `now_ms` is the node's estimate of the replicated clock.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // A released result is not linked to its job if it was stored before the register began, or apart from the finish.
+        // Also search `results.<queue>` by id. The card does not point to a result that is older than the register, or
+        // that was stored separately from the job's finish.
         let since_ms = match &known {
             Some(view) if view.record.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
@@ -130,7 +135,7 @@ impl State {
         (job.serial.is_none() || view.record.id == job.id).then_some(view)
     }
 
-    /// Finds a job by its serial, or by the serial that its offset would have.
+    /// Finds a job by its serial. A job that was delayed is also found by the serial that is computed from its offset.
     pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
         let number = self.jobs.number_of(queue)?;
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
@@ -147,7 +152,7 @@ impl State {
         Some(self.view(register, slot, card, standing))
     }
 
-    /// Returns whether the job at `offset` came by `ENQUEUE`.
+    /// Returns whether the job at `offset` was created with the verb `ENQUEUE`.
     pub fn is_enqueued(&self, queue: &str, offset: u64) -> bool {
         self.jobs
             .number_of(queue)
@@ -163,8 +168,8 @@ impl State {
         )
     }
 
-    /// Returns the serial of the newest job with this id. If the id was enqueued as a duplicate, returns the serial of the
-    /// kept job.
+    /// Returns the serial of the newest job with this id. If that enqueue was dropped as a duplicate of another job,
+    /// returns the other job's serial.
     fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
         let queue = &self.jobs.register(number).queue;
         let sought = Record {
@@ -190,7 +195,8 @@ impl State {
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
-    /// Returns the scope in which the dedup window remembers the ids of duplicates, each with the serial of the kept job.
+    /// Returns the scope of the queue's aliases in the dedup window. An alias maps the id of a dropped duplicate to the
+    /// serial of the job that was kept.
     pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
@@ -203,8 +209,8 @@ impl State {
             .open_job(&key, &self.topics, offset, now_ms)
     }
 
-    /// Returns the state of a job, and what its group says about it while it is pending or waits. The group and the topics take
-    /// precedence over the card, which follows large deletions only in steps.
+    /// Returns the status of a job, and for a pending or waiting job also the group's listing of it. The group and the
+    /// topics take precedence over the card, because cards are updated only gradually after a large deletion.
     pub(crate) fn standing(
         &self,
         number: u64,
@@ -280,7 +286,7 @@ impl State {
         self.data_of(self.jobs.register(number), slot, card).is_some()
     }
 
-    /// Returns the key of the job at `offset`, or else that of its dead `letter`.
+    /// Returns the key of the job at `offset`. If the job's record is deleted, takes the key from its dead letter.
     pub(crate) fn key_of_job(
         &self,
         register: &Register,
@@ -373,7 +379,7 @@ impl State {
         }
     }
 
-    /// Returns the highest offset below `end` that may be a job from before the register.
+    /// Returns the highest offset below `end` that may belong to a job older than the queue's register.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self

@@ -7,7 +7,7 @@ use wiber_protocol::{
 
 use crate::{GroupState, State, Table, Topic};
 
-/// The records and the bytes of their bodies per second.
+/// A topic's throughput, in records and in body bytes per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rate {
     pub records_per_s: f64,
@@ -40,7 +40,7 @@ impl State {
         details
     }
 
-    /// Returns the line of a group before log format 3, without the number of its members.
+    /// Describes a group of log format 1 or 2 for a listing. The number of members is left unset.
     pub fn group_line(&self, topic: &str, name: &str, group: &GroupState) -> GroupLine {
         GroupLine {
             topic: topic.to_owned(),
@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    /// Returns the lines of these groups whose topics are requested.
+    /// Describes each group of log format 1 or 2 whose topic passes `is_requested`.
     pub fn group_lines(&self, is_requested: impl Fn(&str) -> bool) -> Vec<GroupLine> {
         let all = self.groups.iter().filter(|(topic, ..)| is_requested(topic));
         all.map(|(topic, name, group)| self.group_line(topic, name, group))

@@ -7,7 +7,8 @@ use wiber_protocol::line::Keys;
 
 use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::Stored};
 
-/// One selection visits at most this many rows or spans, so that it holds the lock only briefly. Then it ends early.
+/// Returns how many rows or spans (`topic.rs`) one selection may visit. At this limit the selection ends early, so that
+/// it holds the lock only briefly.
 pub fn selection_steps() -> u64 {
     if crate::mutant::has_tiny_steps() {
         8
@@ -39,7 +40,8 @@ pub struct Query<'a> {
     pub filter: Filter<'a>,
     /// Limits [`Filter::All`] and [`Filter::Table`] to the records with these keys.
     pub keys: Option<&'a Keys>,
-    /// The topic's [`Topic::created_index`] at an earlier read. If it has changed, the read fails.
+    /// The topic's [`Topic::created_index`] at an earlier read. If the topic was created anew since then, the read
+    /// fails.
     pub created_index: Option<u64>,
 }
 
@@ -142,7 +144,7 @@ impl Selection {
         needed
     }
 
-    /// Selects up to `limit` records below `self.end`. Each candidate comes with whether it is wanted.
+    /// Selects up to `limit` records below `self.end`. Each candidate is `(records, is_wanted)`.
     fn fill(&mut self, candidates: impl Iterator<Item = (Stored, bool)>, mut limit: u64) {
         for (step, (mut stored, is_wanted)) in (0..).zip(candidates) {
             let Range { start, end } = stored.offsets;

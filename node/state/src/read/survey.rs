@@ -1,7 +1,8 @@
-//! Measures how much of the log is live.
+//! Measures how much of the log is *live*, that is, holds records that are not deleted.
 //!
-//! The state knows only the sizes of message bodies. So each record has a *weight*, and the live share of a segment is
-//! the weight of its live records divided by the weight of all that were written to it.
+//! The state knows the sizes of message bodies, but not their encoded sizes. So each record has a *weight*: its body
+//! size plus a constant. A segment's live share is the weight of its live records divided by the weight of all its
+//! records.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -12,7 +13,8 @@ use crate::{
     weight::{Home, share, weight},
 };
 
-/// One step of a survey visits about this many topics and records, and so holds the state's lock only briefly.
+/// Returns roughly how many topics and records one step of a survey visits. The limit keeps the state's lock from being
+/// held long.
 fn step_size() -> usize {
     if crate::mutant::has_tiny_steps() { 3 } else { 1_024 }
 }
@@ -41,8 +43,8 @@ enum Next {
     Done,
 }
 
-/// Adds up the live records of each sealed segment. The state may change between two steps: records only die or move to
-/// the end of the log, so a segment in which the survey finds nothing is dead for good.
+/// Adds up the live records of each sealed segment, in steps. The state may change between steps, but records are only
+/// deleted or moved to the end of the log. So a segment without live records never gets any again.
 pub struct Survey {
     /// The segments, oldest first, each with the live weight found so far.
     segments: Vec<(SegmentMeta, u64)>,

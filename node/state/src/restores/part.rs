@@ -1,4 +1,5 @@
-//! What each record of a restore means. All names and times are those of the receiving cluster.
+//! Defines the *parts* of a restore from a backup. Each record of the restore carries one part. Names and times are
+//! already translated for the receiving cluster.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,7 +18,8 @@ use crate::{
     topic::{Ends, Topic},
 };
 
-/// The last offset of a topic that the backup has whole, and the log entry of its newest record.
+/// `(last offset, log index of the newest record)` of a topic that is completely in the backup. The restore may replace
+/// the topic while it matches this stamp.
 pub(crate) type Stamp = (u64, u64);
 
 /// Returns whether a topic has got no record since its stamp was taken.
@@ -25,10 +27,12 @@ pub(crate) fn has_stamp(topic: &Topic, stamp: Option<Stamp>) -> bool {
     stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
 
-/// The parts, in their order. Most concern the topic of their record.
+/// The kinds of parts, in the order in which they are sent. Most parts apply to the topic of the record that carries
+/// them.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// Deletes the topics, and reserves their names. Unless it `replaces`, each must be empty or have its stamp.
+    /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty or match its
+    /// stamp.
     Begin {
         topics: BTreeMap<Arc<str>, Option<Stamp>>,
         replaces: bool,
@@ -40,9 +44,11 @@ pub(crate) enum Part {
         register: Option<Register>,
     },
     Message(Message),
-    /// Takes the offset of a deleted record, because a topic's records in one entry have consecutive offsets.
+    /// A placeholder that uses up the offset of a deleted record. It is needed because a topic's records in one entry
+    /// must have consecutive offsets.
     Filler,
-    /// Extends an index of lanes, so that `Open` need not build it at once.
+    /// Extends the topic's lane index up to the offset `end`, so that `Open` need not build the whole index in one
+    /// entry.
     Lanes {
         parts: u64,
         end: u64,
@@ -69,7 +75,7 @@ pub(crate) enum Part {
     End,
 }
 
-/// What some topics take of the cluster's limits.
+/// How much the restored topics will count towards each of the cluster's limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Needs {
     pub topics: u64,
@@ -79,7 +85,7 @@ pub(crate) struct Needs {
     pub schedules: u64,
 }
 
-/// See [`crate::Row`].
+/// The offset and times of a restored message. [`crate::Row`] describes the fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Message {
     pub offset: u64,
@@ -88,13 +94,14 @@ pub(crate) struct Message {
     pub is_light: bool,
 }
 
-/// All that acts on records and cards. It takes effect in one step, when these are complete.
+/// The groups, joins and topic ends of a restore. They refer to records and cards, so `Part::Open` installs them
+/// together after those have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Opening {
-    /// The last offset of each topic, and what became of its records.
+    /// For each topic, its last offset and its bookkeeping of ended and deleted records.
     pub topics: BTreeMap<Arc<str>, (u64, Option<Ends>)>,
     pub groups: Vec<Group>,
-    /// The queues by the numbers that they have in `joins`.
+    /// Maps the register numbers that `joins` uses to the names of the queues.
     pub queues: BTreeMap<u64, Arc<str>>,
     pub joins: BTreeMap<u64, (Join, Vec<Child>)>,
 }
@@ -102,9 +109,9 @@ pub(crate) struct Opening {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub key: Key,
-    /// Whether its offsets of dead letters are those of the restored dead-letter topic.
+    /// Whether the dead-letter offsets that the group stores refer to the restored dead-letter topic.
     pub has_letters: bool,
-    /// The consumer, as in a snapshot.
+    /// The group's state, encoded as in a snapshot.
     pub bytes: Bytes,
 }
 

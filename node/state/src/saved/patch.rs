@@ -21,12 +21,12 @@ const MAX_BLOCK_BYTES: usize = 2_048;
 /// A block ends where this many high bits of the rolling hash are zero.
 const END_BITS: u32 = 7;
 
-/// The hash and the start of each block. It takes less than a tenth of the bytes that it stands for.
+/// The hash and the start of each block of one version. A signature is less than a tenth of that version's size.
 #[derive(Default)]
 pub(super) struct Signature(Vec<(u64, usize)>);
 
 impl Signature {
-    /// Returns whether there are so few blocks that copying them is not worth the memory.
+    /// Returns whether the signature has so few blocks that keeping it for the next patch is not worth the memory.
     pub(super) fn is_small(&self) -> bool {
         self.0.len() < 4
     }
@@ -44,7 +44,8 @@ fn blocks(bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Writes the patch that turns the version with the signature `previous` into `bytes`. Returns their signature.
+/// Writes a patch that turns the previous version into `bytes`. `previous` is the signature of the previous version.
+/// Returns the signature of `bytes`.
 pub(super) fn put(out: &mut BytesMut, previous: &Signature, bytes: &[u8]) -> Signature {
     put_varint(out, bytes.len() as u64);
     out.put_u32_le(crc32c::crc32c(bytes));

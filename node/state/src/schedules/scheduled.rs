@@ -28,13 +28,13 @@ pub struct Scheduled {
     pub plan: Plan,
     /// When the last run was due, and what became of it.
     pub last_run: Option<(i64, PublishOutcome)>,
-    /// The offset of the newest run that the current topic has stored.
+    /// The offset of the newest stored run. It is reset when the schedule moves to another topic.
     pub last_offset: Option<u64>,
     /// The number of runs with each [`RunOutcome`].
     pub counts: [u64; 3],
     pub owner: ScheduleOwner,
     pub is_paused: bool,
-    /// Whether a restore has paused the schedule. The pause then ends with that of a group of its topic.
+    /// Whether a restore has paused the schedule. If so, resuming a group of the topic also resumes the schedule.
     pub awaits_group: bool,
     /// The last runs in the current topic, oldest first. Empty before log format 5.
     pub runs: Vec<PastRun>,
@@ -43,10 +43,10 @@ pub struct Scheduled {
 /// What a schedule belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ScheduleOwner {
-    /// A declaration of the same name for another topic moves the schedule there.
+    /// The name is unique in the cluster. Declaring the same name for another topic moves the schedule to that topic.
     #[default]
     Cluster,
-    /// The name holds only within the queue.
+    /// The name is unique only within the queue.
     Queue,
     /// Like `Queue`, and the last declaration came from a worker.
     Worker,
@@ -56,10 +56,10 @@ pub enum ScheduleOwner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastRun {
     pub at_ms: i64,
-    /// The token of a run that was requested.
+    /// The token of the request, if a user triggered this run.
     pub token: Option<u64>,
     pub outcome: PublishOutcome,
-    /// How the job last ended. This outlasts the job's record.
+    /// How the run's job last ended. The status is kept here even after the job is deleted.
     pub end: Option<JobStatus>,
 }
 
@@ -115,7 +115,8 @@ impl Scheduled {
         self.owner != ScheduleOwner::Cluster
     }
 
-    /// Takes over the runs, the pause and the rhythm of the schedule that this one replaces.
+    /// Inherits from `old`, the schedule that this one replaces. Keeps the runs and the pause if the topic is
+    /// unchanged, and the plan if the times are unchanged.
     pub(super) fn succeed(&mut self, old: &Self) {
         (self.last_run, self.counts) = (old.last_run, old.counts);
         if old.schedule.topic == self.schedule.topic {

@@ -18,7 +18,8 @@ pub(crate) fn require(condition: bool, refusal: StreamRefusal) -> Changed {
 }
 
 impl Streams {
-    /// Fails unless the stream may get this definition. The cluster may have `max_streams`.
+    /// Checks whether the stream `name` may get this definition. `replaces` is the stream's expected revision, or 0 for
+    /// a new stream. `max_streams` is the cluster's limit.
     pub(crate) fn check_definition(
         &self,
         name: &str,
@@ -53,7 +54,8 @@ impl Streams {
         )
     }
 
-    /// Creates or redefines a stream. Returns whether it existed, and did not keep its messages by interest.
+    /// Creates or redefines a stream. Returns true if the stream already existed with a retention other than by
+    /// interest.
     pub(crate) fn define(
         &mut self,
         record: &Record,
@@ -87,7 +89,8 @@ impl Streams {
         old.is_some_and(|old| !old.by_interest)
     }
 
-    /// Fails unless the consumer may get this definition. `revisions` are the expected ones of the stream and of the consumer.
+    /// Checks whether the consumer may get this definition. `revisions` is the expected
+    /// `[stream revision, consumer revision]`.
     pub(crate) fn check_consumer(
         &self,
         key: &Key,

@@ -20,7 +20,7 @@ use crate::{
 
 /// The leader writes the time to the log once the uncounted downtime exceeds this.
 const LATE_MS: i64 = 50;
-/// Cluster time was set back if it is this far behind.
+/// If cluster time is this much earlier than the state expects, it counts as having been set back.
 const SET_BACK_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,8 @@ pub(crate) struct ClusterTime {
     is_synchronised: bool,
     /// The first log entry whose messages may have a wrong date.
     unsure_index: Option<u64>,
-    /// The last term with such messages, its first entry with them, and the replicated clock at that entry.
+    /// The last term whose messages may have a wrong date. `term_index` is the first affected entry of that term, and
+    /// `term_ms` is the replicated clock at that entry.
     unsure_term: u64,
     term_index: u64,
     term_ms: u64,
@@ -66,7 +67,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
+    /// Lowers `lead_ms` if cluster time was set back. Only the leader's `tick` record is trusted for this, because
+    /// other records may carry an old time after a wait.
     pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = leads_of(tick, clock_ms);
         if self.lead_ms.is_some_and(|ms| most_ms + SET_BACK_MS < ms) {
@@ -74,14 +76,16 @@ impl ClusterTime {
         }
     }
 
-    /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
+    /// Returns the total downtime before `record`. Until the current term has a synchronised record, the latest outage
+    /// is estimated from the timestamp of `record`.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
         let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
         let unknown_ms = known_ms.map(|ms| leads_of(record, now.clock_ms)[0].max(ms).abs_diff(ms));
         self.downtime_ms + unknown_ms.unwrap_or(0)
     }
 
-    /// Returns whether the state knows the cluster time well enough, if that is `time_us` at `clock_ms`.
+    /// Returns whether the state's cluster time is reliable and agrees with a measurement. The measurement is
+    /// `time_us`, give or take `error_us`, at the replicated clock `clock_ms`.
     pub(crate) fn is_known(&self, clock_ms: u64, time_us: i64, error_us: u64) -> bool {
         let [least_ms, most_ms] = leads_ms(time_us, error_us, clock_ms);
         let is_close = |ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms);
@@ -89,7 +93,7 @@ impl ClusterTime {
     }
 }
 
-/// Returns how far a time is ahead of the replicated clock, at least and at most.
+/// Returns `[minimum, maximum]` of how far `time_us` is ahead of the replicated clock, given its error bound.
 fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
     [
         time_us.saturating_sub_unsigned(error_us),
@@ -108,7 +112,7 @@ fn leads_of(record: &Record, clock_ms: u64) -> [i64; 2] {
 }
 
 impl Streams {
-    /// Counts the downtime that the records of an entry show.
+    /// Detects new downtime from the timestamps of an entry's records, and adds it to the total.
     pub(crate) fn observe_time(&mut self, records: &[Record], topics: &mut Topics, now: Now) {
         let latest = records
             .iter()
@@ -134,7 +138,8 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // Within one term, a difference from an unsynchronised clock is that clock's error.
+            // No downtime to count. Either no lead was known, or it came from an unsynchronised clock in this term, and
+            // the difference is that clock's error.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);
@@ -143,7 +148,8 @@ impl Streams {
         }
     }
 
-    /// Clamps the dates of the messages from the entry `first_index` on to the period in which they can have arrived.
+    /// Corrects the dates of messages from the entry `first_index` on. Each date is clamped to the period in which the
+    /// message can have arrived.
     fn correct_dates(&self, first_index: u64, topics: &mut Topics, now: Now) {
         let time = self.time;
         let is_same_term = time.unsure_term == now.term;

@@ -1,4 +1,5 @@
-//! Remembers which streams are copies of another server's streams. A client's first message makes a copy an ordinary stream.
+//! Tracks the *copies*: streams that are imported from another NATS server. An import runs in one or more *passes*.
+//! Once a client publishes to a copy, it becomes an ordinary stream.
 
 use std::sync::Arc;
 
@@ -9,9 +10,9 @@ use crate::Topics;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCopy {
-    /// The last offset that an import has written. The leader's tasks can take later ones.
+    /// The last offset that the import has written. Messages of leader tasks can have higher offsets.
     pub last: u64,
-    /// Whether a pass has begun and not ended. The leader's tasks wait meanwhile.
+    /// Whether a pass of the import is in progress. The stream's leader tasks wait until the pass ends.
     pub is_open: bool,
 }
 

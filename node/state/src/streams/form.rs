@@ -22,7 +22,7 @@ use crate::{Consumer, Key, journal::Changes};
 wire! { Compact: struct Stream { id, revision, created_us, definition, last_id, last_us } }
 
 impl Streams {
-    /// `consumers` are sorted NATS consumers.
+    /// Encodes the streams with their consumers. `consumers` must contain only NATS consumers, sorted by key.
     pub(crate) fn put(&self, consumers: &Changes<Key, Arc<Consumer>>, out: &mut BytesMut) {
         put!(
             out,
@@ -45,7 +45,7 @@ impl Streams {
         }
     }
 
-    /// Adds the consumers to `consumers`.
+    /// Decodes the streams, and appends their consumers to `consumers`.
     pub(crate) fn read(
         reader: &mut Reader,
         consumers: &mut Changes<Key, Arc<Consumer>>,

@@ -1,5 +1,5 @@
-//! Deletes the messages that consumers are done with: in a work queue at the acknowledgement, and with retention by
-//! interest once no NATS consumer needs them.
+//! Deletes a stream's messages when its consumers are done with them. A work queue deletes a message when it is
+//! acknowledged. A stream with retention by interest deletes it once no NATS consumer needs it.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use super::Streams;
 use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::Work};
 
 impl Streams {
-    /// Deletes what no longer is needed after the consumer `key` is done with `offsets`. Returns false if that is too much
-    /// work, so that a sweep must do the rest.
+    /// Deletes the messages at `offsets`, which the consumer `key` has finished, unless they are still needed. Returns
+    /// false if the work budget runs out; a sweep must then do the rest.
     pub(crate) fn delete_consumed(
         &mut self,
         key: &Key,
@@ -70,7 +70,7 @@ impl Streams {
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut Work) {
         work.spend(Work::REMOVAL);
-        // No consumer waits for the message, so this is no loss to review.
+        // Use `consume`, which schedules no review of the consumers: none of them waits for this message.
         let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }

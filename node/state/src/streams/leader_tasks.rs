@@ -17,8 +17,8 @@ use crate::{
     topic::Work,
 };
 
-/// Maximum number of waiting advisories. Further advisories are not stored. The other tasks each stand for a tracked record,
-/// so the limit of tracked records bounds them.
+/// Maximum number of waiting advisories. Further advisories are not stored. Other tasks need no limit of their own:
+/// each belongs to a tracked record (`table.rs`), and those are limited.
 const MAX_ADVISORIES: usize = 1_000_000;
 
 /// The stream of a task, its kind, and its [`wiber_protocol::stream_op::Fulfilment::number`].
@@ -103,8 +103,8 @@ impl LeaderTasks {
         }
     }
 
-    /// Ends the schedules of a stream `below` an offset, or else all its tasks, as far as `work` allows. Returns whether
-    /// none is left.
+    /// Removes tasks of `stream` until the budget `work` is used up. If `below` is given, removes only the schedules
+    /// below that offset. Returns true if the removal is complete.
     pub(crate) fn remove_some(&mut self, stream: &Arc<str>, below: Option<u64>, work: &mut Work) -> bool {
         let (kind, end) = below.map_or((LeaderTaskKind::Advisory, u64::MAX), |offset| {
             (LeaderTaskKind::Schedule, offset)
@@ -135,7 +135,8 @@ impl Streams {
         self.tasks.by_name.insert(name, task);
     }
 
-    /// Asks for a marker if an expired message was the last one of its subject.
+    /// Adds a task to publish a marker, if the stream uses markers and the last message of the subject `key` has
+    /// expired.
     pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
         let rules = self.get(name).map(|stream| stream.definition.rules);
         let is_gone = || {
@@ -148,7 +149,8 @@ impl Streams {
         }
     }
 
-    /// Ends the task that `record` names, if it names one. Returns false if that task has ended before.
+    /// Removes the leader task that `record` fulfils, if any. Returns false if the task is already gone, or if its
+    /// schedule's message is deleted.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

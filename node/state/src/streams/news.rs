@@ -1,4 +1,5 @@
-//! What an entry tells the subscribers of core NATS: advisories, and the messages of streams that republish.
+//! Collects the events that an entry causes for core NATS subscribers: advisories, and the messages that streams
+//! republish.
 
 use wiber_protocol::record::Record;
 
@@ -42,7 +43,8 @@ impl Advisory {
 }
 
 impl Streams {
-    /// Reports an event, from log format 3 on. If a stream has its subject, the leader must also store it there.
+    /// Emits an advisory, from log format 3 on. If a stream captures the advisory's subject, also adds a leader task
+    /// that stores the advisory in that stream.
     pub(crate) fn add_advisory(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
         if consumer.kind != Kind::Nats {
             return;

@@ -1,5 +1,5 @@
-//! The keys of a table, with the offsets of their records. A row names its key by a small number. These ids differ between nodes,
-//! so no decision and no file may depend on them.
+//! The keys of a table, with the offsets of their records. A row refers to its key by a small number, the `KeyId`.
+//! These ids differ between nodes, so no decision and no file may depend on them.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ pub(super) type KeyId = u32;
 #[derive(Clone, Debug)]
 pub struct Versions {
     pub newest: u64,
-    /// Most keys have one record, and need no list.
+    /// The offsets before `newest`. `None` if the key has only one record, as most keys do.
     older: Option<Box<List<1, true>>>,
 }
 
@@ -74,7 +74,7 @@ impl Versions {
         self.count() - self.count_from(offset)
     }
 
-    /// Returns those of the `offsets` that have a record, oldest first.
+    /// Returns the offsets of this key's records within the range `offsets`, oldest first.
     pub fn within(&self, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
         let newest = Some(self.newest).filter(|newest| offsets.contains(newest));
         self.older

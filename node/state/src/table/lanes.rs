@@ -1,4 +1,5 @@
-//! Finds the rows of a lane. This index is not saved: it follows from the rows, and from the groups that have lanes.
+//! An index that finds the rows of a lane. A lane's name is the start of a key, and `parts` says how many dot-separated
+//! parts of the key it has. The index is not saved, but rebuilt from the rows for the groups that use lanes.
 
 use std::{hash::BuildHasher as _, sync::Arc};
 
@@ -7,10 +8,10 @@ use wiber_protocol::lanes::lane_of;
 
 use super::{Row, Table, Versions, priorities::ByPriority};
 
-/// There are several hash tables, so that growing one takes only a moment.
+/// The index is split into this many hash tables, to keep each rehash short.
 const TABLES: usize = 32;
 
-/// The offsets of each lane's rows, for the lanes of one number of parts.
+/// Maps each lane to the offsets of its rows. There is one index for each value of `parts` in use.
 #[derive(Clone, Debug)]
 pub(super) struct LaneIndex {
     parts: u64,
@@ -22,7 +23,7 @@ pub(super) struct LaneIndex {
 }
 
 impl LaneIndex {
-    /// Returns the hash of a lane, and its table. A table does not look at these bits.
+    /// Returns `(hash, table number)` for a lane. The number comes from bits of the hash that the tables do not use.
     fn place(&self, lane: &str) -> (u64, usize) {
         let hash = self.hasher.hash_one(lane);
         (hash, usize::from(hash.to_le_bytes()[5]) % TABLES)
@@ -66,7 +67,7 @@ impl LaneIndex {
 }
 
 impl Table {
-    /// Returns the rows of a lane, as far as [`Self::index_lanes`] has come.
+    /// Returns the offsets of a lane's rows. Includes only rows that [`Self::index_lanes`] has indexed.
     pub(crate) fn of_lane(&self, parts: u64, lane: &str) -> Option<&Versions> {
         self.lane_index(parts)?.get(lane)
     }
@@ -75,8 +76,7 @@ impl Table {
         self.lanes.iter().find(|index| index.parts == parts)
     }
 
-    /// Extends the index of the lanes with this number of `parts` up to the offset `end`. No row below `end` may be added
-    /// afterwards.
+    /// Extends the lane index for `parts` up to the offset `end`. No row below `end` may be added afterwards.
     pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
         let mut all = std::mem::take(&mut self.lanes);
         let index = match all.iter().position(|index| index.parts == parts) {
@@ -96,7 +96,7 @@ impl Table {
         self.lanes = all;
     }
 
-    /// Builds the indexes that `other` has.
+    /// Builds the same lane indexes as `other` has, from this table's rows.
     pub(super) fn index_lanes_like(&mut self, other: &Self) {
         for index in &other.lanes {
             self.index_lanes(index.parts, index.end);
@@ -115,7 +115,7 @@ impl Table {
         })
     }
 
-    /// Returns all that the indexes have, sorted.
+    /// Returns `(parts, lane, offsets)` for every indexed lane, sorted, for the consistency check.
     pub(super) fn all_lanes(&self) -> Vec<(u64, &str, Vec<u64>)> {
         let lanes = self.lanes.iter().flat_map(|index| {
             let lanes = index.tables.iter().flatten();

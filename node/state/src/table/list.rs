@@ -1,11 +1,12 @@
-//! A list of items of `N` numbers, sorted by the first, its *key*. All but the newest items are packed into pages, and no change
-//! moves more than one page of them.
+//! A compact sorted list. Each item consists of `N` numbers, and the first number is its sort *key*. All but the newest
+//! items are packed into pages, so a change moves at most one page of items. A *slot* is a position in a page.
 
 use std::{collections::VecDeque, ops::Range};
 
 use super::page::{MAX_ITEMS, Page};
 
-/// Returns the maximum number of items in a page. It affects no result, so the unit tests keep the real size.
+/// Returns the maximum number of items in a page. The size affects no result, so this crate's unit tests use the
+/// production size.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4
@@ -14,22 +15,22 @@ fn page_items() -> usize {
     }
 }
 
-/// A sorted list in packed pages. With `RANKED`, each page stores its rank: counting is fast, but a removal must update the
-/// pages up to the nearer end. Without it, counting visits the pages.
+/// A sorted list in packed pages. With `RANKED`, each page stores a running count of the items before it. Counting is
+/// then fast, but a removal must update up to half of the pages. Without `RANKED`, counting visits the pages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct List<const N: usize, const RANKED: bool> {
-    /// No page is empty.
+    /// The packed items, oldest first. No page is empty.
     pages: VecDeque<Listed<N>>,
-    /// The newest items. They count as the page behind the last one.
+    /// The newest items, not yet packed. Their page number is `pages.len()`.
     tail: VecDeque<[u64; N]>,
     len: usize,
 }
 
 #[derive(Clone, Debug)]
 struct Listed<const N: usize> {
-    /// At most the key of the first item, and above those of all earlier items.
+    /// A lower bound for this page's keys. It is higher than all keys of earlier pages.
     first: u64,
-    /// If `RANKED`, the difference to the rank of another page is the number of items between their beginnings.
+    /// With `RANKED`, the number of items before this page, plus a constant that is the same for all pages.
     rank: usize,
     len: usize,
     page: Page<N>,
@@ -145,7 +146,8 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
         Some(item)
     }
 
-    /// Drops the removed items of a page. Makes one page of two small ones, so that the number of pages follows that of the items.
+    /// Packs a page again without its removed items. Merges it with the previous page if both are small, so that the
+    /// number of pages shrinks with the list.
     fn repack(&mut self, number: usize) {
         let joins = number > 0 && self.pages[number - 1].len + self.pages[number].len <= page_items() / 2;
         let first = number - usize::from(joins);
@@ -181,12 +183,12 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
             .map(|item| (number, slot, item))
     }
 
-    /// Returns the page and the slot that part the items below `key` from the others.
+    /// Returns the partition point of `key` as `(page number, slot)`: exactly the items before it have lower keys.
     fn place(&self, key: u64) -> (usize, usize) {
         if self.tail.front().is_some_and(|item| item[0] < key) {
             return (self.pages.len(), self.tail.partition_point(|item| item[0] < key));
         }
-        // Without gaps, the key tells its page.
+        // Guess the page before searching. The guess is right if the keys are consecutive.
         let distance = self
             .pages
             .front()
@@ -209,7 +211,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     }
 }
 
-/// There are many lists, so each grows by a quarter instead of doubling.
+/// Appends an item. A full list grows by a quarter instead of doubling, to save memory across the many lists.
 fn push_sparingly<T>(list: &mut VecDeque<T>, item: T) {
     if list.len() == list.capacity() {
         list.reserve_exact(1 + list.len() / 4);

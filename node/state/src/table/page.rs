@@ -1,5 +1,7 @@
-//! Up to 256 items of `N` numbers each, in few bits. Each column is a straight line, and an item stores only its distance from
-//! that line. So a column that is constant or counts up takes no bits.
+//! Packs up to 256 items of `N` numbers each into few bits. A *slot* is an item's position in the page.
+//!
+//! Each of the `N` columns is approximated by the line `base + slot * step`, and an item stores only its *distance*
+//! from that line. So a column that is constant or rises evenly takes no bits.
 
 use crate::sorted::partition_point;
 
@@ -9,7 +11,7 @@ pub(super) const MAX_ITEMS: usize = 256;
 struct Column {
     base: u64,
     step: u32,
-    /// Where the distance begins within an item, and its width.
+    /// The bit position of this column's distance within a packed item. `bits` is the width of the distance.
     shift: u16,
     bits: u16,
 }
@@ -25,7 +27,7 @@ pub(super) struct Page<const N: usize> {
 }
 
 impl Column {
-    /// Returns the column for `values` with this slope. The arithmetic wraps, so every value fits.
+    /// Fits a line with the slope `step` to `values`. The arithmetic wraps, so any value can be encoded.
     fn fit(values: impl Iterator<Item = u64>, step: u32) -> Self {
         let distances = (0..)
             .zip(values)
@@ -48,7 +50,7 @@ impl Column {
 }
 
 impl<const N: usize> Page<N> {
-    /// Packs at least one item.
+    /// Packs `items`, which must not be empty.
     pub(super) fn of(items: &[[u64; N]]) -> Self {
         let (last, mut item_bits) = (items.len() - 1, 0);
         let columns: [Column; N] = std::array::from_fn(|at| {
@@ -95,7 +97,7 @@ impl<const N: usize> Page<N> {
         (bit / 64, bit % 64)
     }
 
-    /// Returns a number of the item in `slot`, even if that is removed.
+    /// Returns the value in `column` of the item in `slot`, even if the item is removed.
     pub(super) fn number(&self, slot: usize, column: usize) -> u64 {
         let column = self.columns[column];
         if column.bits == 0 {
@@ -167,7 +169,7 @@ impl<const N: usize> Page<N> {
     }
 }
 
-/// Returns the bits of the slots before `slot`.
+/// Returns a mask in which the bits of all slots before `slot` are set.
 fn below(slot: usize) -> [u64; MAX_ITEMS / 64] {
     std::array::from_fn(|word| match slot.saturating_sub(word * 64) {
         bits @ ..64 => (1 << bits) - 1,

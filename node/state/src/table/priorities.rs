@@ -1,13 +1,15 @@
-//! Finds the rows of a priority other than 0: all of them, or those of a key or a lane. These indexes are not saved.
+//! Indexes the rows whose priority is not 0, for the whole topic, for each key and for each lane. These indexes are not
+//! saved.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{PRIORITIES, Row, Table, Versions, rank_of};
 
-/// Some records of a topic.
+/// Selects the records of one lane or one key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subset<'a> {
-    /// The number of parts, and the name. With 0 parts, it is the whole topic.
+    /// `(parts, name)` of a lane, where `parts` is the number of key parts that form lane names. With 0 parts, the lane
+    /// is the whole topic.
     Lane(u64, &'a str),
     Key(&'a str),
 }
@@ -70,7 +72,7 @@ impl Table {
         (self.priorities.iter().flat_map(|index| &index.all.0)).any(|named| !named.is_empty())
     }
 
-    /// Returns the rows of a subset that have this priority, and `None` for the priority 0.
+    /// Returns the offsets in `subset` that have this priority. Returns `None` for priority 0, which is not indexed.
     pub(crate) fn of_priority(&self, subset: Subset<'_>, priority: i8) -> Option<&Versions> {
         let index = self.priorities.as_ref()?;
         match subset {
@@ -80,7 +82,8 @@ impl Table {
         }
     }
 
-    /// Returns all that the indexes have, in a fixed order.
+    /// Returns the contents of all priority indexes as `(priority, name, offsets)`, in a fixed order, for the
+    /// consistency check.
     pub(super) fn all_priorities(&self) -> Vec<(i8, &str, Vec<u64>)> {
         let own = self.priorities.iter().flat_map(|index| [&index.all, &index.keys]);
         let indexes = own.chain(self.lanes.iter().map(|index| &index.priorities));

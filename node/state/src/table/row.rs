@@ -24,14 +24,16 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether the row is *light*. The limit of tracked records counts only the distinct keys of light rows. A record without
-    /// a time to live is light in a topic with `retention: done` and, from log format 3 on, as a stream's message with a
-    /// subject. Released results are light, too.
+    /// Whether the row is *light*. Light rows with the same key count only once for the limit of tracked records.
+    ///
+    /// Job results in `results.<queue>` are light. A record without a time to live is light in two cases: its topic has
+    /// `retention: done`, or it is a stream's message with a subject (from log format 3 on).
     pub is_light: bool,
     pub terms: DeliveryTerms,
 }
 
-/// The offset, the log index, the clock, the time to live, the size, [`Row::kind`], and the key's id plus 1 or else 0.
+/// A row as a page stores it: `[offset, log_index, clock_ms, ttl_ms, bytes, kind, key]`. `kind` is [`Row::kind`]. `key`
+/// is the key's id plus 1, or 0 for no key.
 pub(super) type Numbers = [u64; 7];
 
 impl<'a> Row<'a> {
@@ -39,7 +41,8 @@ impl<'a> Row<'a> {
         self.key.map(|key| &**key)
     }
 
-    /// Returns whether the record is a released result, which counts as an ended job. No other light row has a time to live.
+    /// Returns whether the record is a job's result in `results.<queue>`, which counts as an ended job. These results
+    /// are the only light rows with a time to live.
     pub(super) fn is_result(&self) -> bool {
         self.is_light && self.ttl_ms > 0
     }
@@ -54,7 +57,7 @@ impl<'a> Row<'a> {
             .map_or(0, |key| key.len() as u64)
     }
 
-    /// Returns `name` without a copy if it is the row's key.
+    /// Returns `name` as an `Arc`. Shares the allocation of the row's key if the two are equal.
     pub(super) fn share(&self, name: &str) -> Arc<str> {
         self.key
             .filter(|key| ***key == *name)

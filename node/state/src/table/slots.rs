@@ -1,4 +1,5 @@
-//! Values by a small number. Low numbers are used first, and a block of slots is freed when it is empty.
+//! A slab: stores values in numbered slots. Blocks with low numbers are filled first, and a block's memory is freed
+//! when all its slots are empty.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ const IN_USE: &str = "a slot stays in use while somebody has its number";
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
     blocks: Vec<Block<T>>,
-    /// The blocks from which something was removed since they were full. The last block may have room, too.
+    /// The blocks that were full and have a free slot again. The last block may have room without being listed.
     with_room: BTreeSet<usize>,
 }
 
@@ -55,7 +56,7 @@ impl<T> Slots<T> {
 
     pub(super) fn add(&mut self, value: T) -> u32 {
         if self.with_room.is_empty() && self.blocks.last().is_none_or(Block::is_full) {
-            // Most tables need one block.
+            // Allocate exactly one block at first, because most tables never need a second.
             self.blocks.reserve_exact(self.blocks.is_empty().into());
             self.blocks.push(Block::EMPTY);
         }

@@ -1,4 +1,4 @@
-//! The options of a single job that the delivery engine acts on.
+//! A job's *delivery terms*: its own options that affect when and how often it is delivered.
 
 use std::num::NonZeroU32;
 
@@ -13,7 +13,7 @@ pub(crate) fn rank_of(priority: i8) -> usize {
     MAX_PRIORITY.abs_diff(priority).into()
 }
 
-/// The priority of a job, and its own limit of attempts. Only the group of a queue follows them.
+/// A job's priority and its own limit of attempts. Only a queue's group `workers` uses them; other groups ignore them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryTerms {
     pub priority: i8,
@@ -21,7 +21,7 @@ pub struct DeliveryTerms {
 }
 
 impl DeliveryTerms {
-    /// The terms of most jobs, and of all before log format 5.
+    /// The default terms: priority 0 and no limit of the job's own. All jobs before log format 5 have them.
     pub const NONE: Self = Self {
         priority: 0,
         max_attempts: None,
@@ -35,7 +35,7 @@ impl DeliveryTerms {
         })
     }
 
-    /// Returns 8 × the limit of attempts + the priority modulo 5. That is 0 for [`Self::NONE`].
+    /// Encodes the terms as `8 * max_attempts + (priority mod 5)`. [`Self::NONE`] becomes 0.
     pub(crate) fn number(self) -> u64 {
         u64::from(self.max_attempts.map_or(0, NonZeroU32::get)) << 3
             | u64::from(self.priority.rem_euclid(5).cast_unsigned())

@@ -12,7 +12,7 @@ impl Table {
         self.keys.get(key)
     }
 
-    /// Returns the keys from `first` on, or those behind `after` if that is given.
+    /// Returns the keys in sorted order. Starts after the key `after` if it is given, and otherwise at `first`.
     pub(crate) fn keys_from<'a>(
         &'a self,
         first: &str,
@@ -22,7 +22,7 @@ impl Table {
         self.keys.starting_at(start)
     }
 
-    /// Returns those of the `offsets` that have a record of `key`, oldest first.
+    /// Returns the offsets of the records of `key` within the range `offsets`, oldest first.
     pub(crate) fn versions_in(
         &self,
         key: &str,

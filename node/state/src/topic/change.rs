@@ -1,15 +1,18 @@
 //! Adds records to a topic, and deletes them by its settings and on request.
+//!
+//! A topic's *bounds* are its limits `max_records`, `max_bytes` and `max_age_ms`. A record has either its own *row* in
+//! the topic's table, or is part of a *span* of consecutive records (`topic.rs`).
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
 use crate::{DeliveryTerms, Invariant, Row, Table, extent::Run, mutant};
 
-/// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
-/// spans however large the topic is.
+/// A span covers at most 1/1024 of each bound. So bounds are enforced to about a thousandth, and a full topic needs
+/// about a thousand spans whatever its size.
 const SPANS_PER_BOUND: u64 = 1_024;
-/// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer misses
-/// the end of the key.
+/// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer never
+/// sees that the key was deleted.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
@@ -29,13 +32,14 @@ pub(crate) struct Arrival {
     pub downtime_ms: u64,
     /// Whether `downtime_ms` may be corrected later.
     pub is_unsure: bool,
-    /// Whether the entry has deleted so much that a record should displace only a few.
+    /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `FEWEST_STEPS`
+    /// old rows or spans to make room.
     pub is_out_of_work: bool,
     /// Whether the caller deletes the older records of a tombstone's key.
     pub sweeps_key: bool,
     /// See [`Row::is_light`].
     pub is_light: bool,
-    /// How long another server has stored the record.
+    /// For an imported record, its age on the source server.
     pub age_ms: u64,
 }
 
@@ -53,7 +57,7 @@ impl Topic {
             self.add_to_span(bytes, arrival);
         }
         let steps = match arrival {
-            // The sweep makes room.
+            // Discard nothing: the caller makes room by deleting the key's older records.
             Arrival { sweeps_key: true, .. } => 0,
             Arrival {
                 is_out_of_work: true, ..
@@ -64,7 +68,8 @@ impl Topic {
         is_first
     }
 
-    /// Gives the next offset to a record of this log entry. Returns whether it is the topic's first one there.
+    /// Assigns the next offset to a record of the entry `log_index`. Returns whether this is the topic's first record
+    /// in that entry.
     pub(crate) fn take_offset(&mut self, log_index: u64) -> bool {
         self.high_watermark += 1;
         self.last_log_index = log_index;
@@ -103,7 +108,7 @@ impl Topic {
         self.trim(self.oldest().map_or(u64::MAX, |oldest| oldest.first));
     }
 
-    /// Returns whether a tombstone for `key` would delete more records than a publish may.
+    /// Returns whether a tombstone for `key` would delete more than `STEPS_AT_ONCE` records, the limit for one publish.
     pub(crate) fn ends_many(&self, key: &str) -> bool {
         self.bounds().keep_per_key.is_some()
             && self
@@ -207,8 +212,8 @@ impl Topic {
         (records > 0 || bytes > 0).then_some((records, bytes))
     }
 
-    /// Deletes from the oldest row or span. Returns false if the topic is within its bounds, or if a sweep may still
-    /// bring it there.
+    /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are met.
+    /// Also returns false while a lower `keep_per_key` is being applied, because that may free enough.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;
@@ -224,7 +229,8 @@ impl Topic {
         self.table().is_some_and(|table| table.sweep_offset.is_some())
     }
 
-    /// Does one step towards the topic's settings. Returns false if none is needed.
+    /// Does one step of deleting the records that the topic's settings no longer allow. Returns false if nothing is
+    /// left to do.
     pub(super) fn enforce_next(&mut self) -> bool {
         let keep = self.bounds().keep_per_key.unwrap_or(u64::MAX);
         self.table_mut().is_some_and(|table| table.sweep_next(keep)) || self.discard_oldest()
@@ -256,12 +262,13 @@ impl Topic {
         }
     }
 
-    /// Applies the cluster's retention, which has deleted the records up to the end of a segment at `last_index`.
+    /// Applies the cluster's retention: deletes the records up to the log entry `last_index`, which ends a segment. A
+    /// topic with settings is exempt.
     pub(crate) fn expire_up_to(&mut self, last_index: u64) {
         self.expire_some(last_index, &mut Work(u64::MAX));
     }
 
-    /// Does as much of [`Self::expire_up_to`] as `work` allows. Returns whether that was all.
+    /// Like [`Self::expire_up_to`], but stops when the budget `work` is used up. Returns true if it has finished.
     pub(crate) fn expire_some(&mut self, last_index: u64, work: &mut Work) -> bool {
         while !self.has_settings
             && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
@@ -274,8 +281,8 @@ impl Topic {
         true
     }
 
-    /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
-    /// [`Self::due_ms`].
+    /// Replaces the settings, and starts to delete the records beyond the new bounds. Records older than `max_age_ms`
+    /// expire later, see [`Self::due_ms`].
     pub(crate) fn configure(&mut self, settings: TopicPolicy) {
         let keeps_fewer = settings
             .keep_per_key
@@ -287,7 +294,8 @@ impl Topic {
         self.repeat(STEPS_AT_ONCE, Self::enforce_next);
     }
 
-    /// Removes the settings, and catches up with the cluster's retention, which has reached the entry `expired`.
+    /// Removes the settings, so that the cluster's retention applies again. Deletes the records up to the log entry
+    /// `expired`, which retention has already passed.
     pub(crate) fn follow_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {
@@ -305,8 +313,8 @@ impl Topic {
         }
     }
 
-    /// Deletes the records below `before`. If few rows are left, returns the table with the deleted ones, so that the caller
-    /// can free its memory on another thread.
+    /// Deletes the records below `before`. If few rows remain, replaces the table and returns the old one, so that the
+    /// caller can free it on another thread.
     pub(crate) fn purge(&mut self, before: u64) -> Option<Table> {
         let table = if before > self.high_watermark {
             self.rare

@@ -1,7 +1,11 @@
-//! Why the records of a topic were deleted, and which stored ones a group has ended. Both exist from log format 4 on.
+//! Tracks why a topic's records were deleted, and which stored records are *ended*: a group has finished their jobs.
+//! This needs log format 4.
 //!
-//! A group computes how many of its jobs were deleted (`consumers/parts/ledger.rs`). The counters here tell it whether these
-//! jobs were lost or cancelled.
+//! A group computes how many of its jobs were deleted (`consumers/parts/ledger.rs`). The counters here say whether
+//! those jobs were lost or cancelled.
+//!
+//! With `retention: done`, an ended record is *old* once it has been kept for `keep_done_ms`. A *cursor* moves through
+//! the ended records and deletes the old ones.
 
 use std::ops::Range;
 
@@ -10,35 +14,39 @@ use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 use super::Topic;
 use crate::{paged::Paged, shift::Shift};
 
-/// Done records are deleted at multiples of this time, so that they share log entries.
+/// The deletion times of done records are rounded up to a multiple of this, so that one log entry deletes many.
 const ROUNDING_MS: u64 = 1_000;
 
 /// Why a change of a topic deletes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A limit or a time to live, or else a newer record of the key.
+    /// A limit was reached, a time to live ran out, or a newer record of the same key arrived.
     Settings,
     Purge,
-    /// Consumers are done with them.
+    /// Consumers are done with the records.
     Consumption,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ends {
-    /// The numbers of records that were purged or replaced under their key, and that were consumed.
+    /// The number of records that were purged, or replaced by a newer record of their key. `consumed` counts those
+    /// deleted because consumers were done.
     cancelled: u64,
     consumed: u64,
-    /// The topic's start after the last purge that moved it.
+    /// The `log_start_offset` after the last purge that raised it.
     purged_below: u64,
-    /// Whether the last deletion from the middle has cancelled its record.
+    /// Whether the last record that was deleted from the middle of the topic counts as cancelled rather than lost.
     is_gap_cancelled: bool,
-    /// With `retention: done`, the ended records: the last offset of each range by its first. A range may have gaps.
+    /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
+    /// deleted records.
     ended: Paged<u64, u64>,
-    /// The ended records below this offset were still needed when they became old. Their last consumer deletes them.
+    /// The next offset that the cursor visits. An ended record below it was still needed when the cursor passed, and is
+    /// deleted when its last consumer is done.
     cursor: u64,
-    /// The replicated clock at which the next ended record from the cursor on was stored, or an earlier time.
+    /// When `keep_done_ms` began to count for the cursor's next record, by the replicated clock. The value may be too
+    /// early.
     next_ms: Option<u64>,
-    /// The records below this offset count as old.
+    /// The records below this offset count as old, even before `keep_done_ms` has passed.
     hurry_below: u64,
 }
 
@@ -57,7 +65,7 @@ impl Topic {
         self.rare.as_ref()?.ends.as_deref()
     }
 
-    /// Returns the value for [`Self::restore_ends`] in a state with another clock.
+    /// Returns a copy of `Ends` for [`Self::restore_ends`], with its time converted to the receiving cluster's clock.
     pub(crate) fn shifted_ends(&self, shift: Shift) -> Option<Ends> {
         let ends = self.ends()?.clone();
         Some(Ends {
@@ -99,14 +107,16 @@ impl Topic {
         }
     }
 
-    /// Splits offsets without a record into parts that have one [`Self::fate_of`]. Some may be empty.
+    /// Splits a range of deleted offsets into three ranges, some of which may be empty. Within each range,
+    /// [`Self::fate_of`] is the same.
     pub(crate) fn parts_of_gap(&self, Range { start, end }: Range<u64>) -> [Range<u64>; 3] {
         let purged_below = self.ends().map_or(0, |ends| ends.purged_below);
         let [first, second] = [purged_below, self.log_start_offset].map(|edge| edge.max(start).min(end));
         [start..first, first..second, second..end]
     }
 
-    /// Notes that a change has deleted `removed` records, and `displaced` of them because of `keep_per_key`.
+    /// Counts a deletion of `removed` records. `displaced` says how many of them were deleted because of
+    /// `keep_per_key`.
     pub(crate) fn note_deletion(
         &mut self,
         cause: Cause,
@@ -139,8 +149,8 @@ impl Topic {
         self.bounds().retention == Retention::Done
     }
 
-    /// With `retention: done`, estimates the number of records that are not ended: one between each two ranges, and those
-    /// behind the last.
+    /// With `retention: done`, estimates how many records are not ended. Counts one record before each ended range, and
+    /// all offsets after the last range.
     pub(crate) fn open_jobs(&self) -> u64 {
         let ended = self.ends().map(|ends| &ends.ended);
         let (ranges, last) = ended
@@ -190,7 +200,8 @@ impl Topic {
         ended.insert(first, last);
     }
 
-    /// Returns when a stored record was stored. `lead_ms` is how far the topic's clock is ahead of the replicated one.
+    /// Returns the replicated clock at which the record at `offset` was stored. `lead_ms` is how far the topic's clock
+    /// is ahead of the replicated clock.
     pub(crate) fn stored_ms(&self, offset: u64, lead_ms: u64) -> u64 {
         let row = self.table().and_then(|table| table.get(offset));
         let span = || self.spans_from(offset).next().map(|span| span.clock_ms);
@@ -200,7 +211,8 @@ impl Topic {
             .saturating_sub(lead_ms)
     }
 
-    /// Returns how far the topic's clock is ahead of the replicated one, after this downtime of the cluster.
+    /// Returns how far the topic's clock is ahead of the replicated clock. `downtime_ms` is the cluster's total
+    /// downtime.
     pub(crate) fn lead_ms(&self, downtime_ms: u64) -> u64 {
         self.uncounted_ms()
             .map_or(0, |ms| downtime_ms.saturating_sub_signed(ms))
@@ -213,8 +225,8 @@ impl Topic {
         is_near(self.records(), self.bounds().max_records) || is_near(self.bytes(), self.bounds().max_bytes)
     }
 
-    /// Returns whether a done record has been kept long enough.
-    /// `ended_ms` returns the end of its job, or 0.
+    /// Returns whether a done record has been kept long enough. `ended_ms` returns when the record's job ended, or 0 if
+    /// unknown.
     pub(crate) fn is_old(
         &self,
         offset: u64,
@@ -229,7 +241,7 @@ impl Topic {
             || (self.stored_ms(offset, lead_ms) + keep_ms <= clock_ms && ended_ms() + keep_ms <= clock_ms)
     }
 
-    /// Returns the time of the replicated clock at which the cursor must go on.
+    /// Returns when the cursor's next record is due for deletion, by the replicated clock.
     pub(crate) fn done_due_ms(&self) -> Option<u64> {
         let ends = self.ends().filter(|_| self.deletes_done())?;
         let next_ms = ends.next_ms?;
@@ -238,7 +250,7 @@ impl Topic {
         Some(if is_urgent { 0 } else { due_ms })
     }
 
-    /// Makes the cursor visit the ended records from the stored one at `offset` on.
+    /// Moves the cursor back, if necessary, so that it visits the stored record at `offset`.
     pub(crate) fn revisit(&mut self, offset: u64, lead_ms: u64) {
         let (stored_ms, ends) = (self.stored_ms(offset, lead_ms), self.ends_mut());
         ends.cursor = if ends.next_ms.is_some() {
@@ -254,7 +266,7 @@ impl Topic {
         self.ends_mut().hurry_below = self.high_watermark + 1;
     }
 
-    /// Forgets which records are ended, for a topic that no longer deletes them.
+    /// Forgets which records are ended. Call this when the topic no longer has `retention: done`.
     pub(crate) fn forget_ended(&mut self) {
         if self.ends().is_some() {
             let ends = self.ends_mut();
@@ -262,8 +274,8 @@ impl Topic {
         }
     }
 
-    /// Returns the next offset from the cursor or from `from` on that is in a range of ended records, and whether it has a
-    /// record. If not, it is the last one of a range without further records.
+    /// Finds the next ended record, starting at `from` or at the cursor, whichever is higher. Returns `(offset, true)`
+    /// for a stored record. If the next ended range has no records left, returns `(last offset of the range, false)`.
     pub(crate) fn next_ended(&self, from: u64) -> Option<(u64, bool)> {
         let ends = self.ends()?;
         let from = from.max(ends.cursor);
@@ -278,7 +290,8 @@ impl Topic {
         Some((stored.unwrap_or(last), stored.is_some()))
     }
 
-    /// Moves the cursor to the next ended record from `from` on. `ended_ms` is the end of that record's job, or 0.
+    /// Moves the cursor to the next ended record at or after `from`. `ended_ms` is when that record's job ended, or 0
+    /// if unknown.
     pub(crate) fn move_cursor(&mut self, from: u64, lead_ms: u64, ended_ms: u64) {
         let next = self.next_ended(from);
         let next_ms = next.map(|(offset, is_stored)| {
@@ -292,9 +305,10 @@ impl Topic {
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
-    /// Deletes an ended record, and removes its range once the range is empty. A record without a key that was stored before
-    /// `retention: done` has no row. It stays marked as ended until it is the oldest record, because only then can it be
-    /// deleted.
+    /// Deletes an ended record, and removes its range once the range is empty.
+    ///
+    /// A record without a table row can be deleted only when it is the topic's oldest, and stays marked as ended until
+    /// then. This affects records without a key that were stored before the topic got `retention: done`.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
             return self.end(offset);
@@ -306,17 +320,19 @@ impl Topic {
         }
     }
 
-    /// Returns the oldest record, if the topic deletes done records and has some without a row.
+    /// Returns the offset of the oldest record. Returns `None` unless the topic has `retention: done` and contains
+    /// records without a table row.
     pub(crate) fn oldest_of_spans(&self) -> Option<u64> {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// If the oldest record is no longer `before`, makes the cursor visit the new oldest record. A record without a row can
-    /// be deleted only now.
+    /// Makes the cursor visit an ended record that has just become the topic's oldest, because a record without a table
+    /// row cannot be deleted earlier. `before` is the previous oldest offset.
     pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            // With the largest lead, the cursor comes too early rather than too late.
+            // The topic's `lead_ms` is unknown here. Pass the maximum, so that the visit is too early rather than too
+            // late.
             self.revisit(oldest, u64::MAX);
         }
     }

@@ -29,15 +29,17 @@ impl Topic {
         self.rare_mut().uncounted_ms = Some(downtime_ms.cast_signed() - (1 << 40));
     }
 
-    /// Changes the times of the records from the entry `first_index` on. `correct` gets the entry and the time.
+    /// Changes the times of the records from the log entry `first_index` on. `correct` maps `(log index, old time)` to
+    /// the new time.
     pub(crate) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         if let Some(table) = self.table_mut() {
             table.redate(first_index, correct);
         }
     }
 
-    /// Returns whether `record` needs its own row. Among other cases, it does after a message that never expires, because
-    /// only rows can be deleted from the middle. It also does if its date `is_unsure`, because only rows can be redated.
+    /// Returns whether `record` needs its own row in the table. Two cases are less obvious. Records after a message
+    /// that never expires need rows, because only rows can be deleted from the middle. A record whose date `is_unsure`
+    /// needs a row, because only rows can be redated.
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
@@ -77,8 +79,8 @@ impl Topic {
         Some(stored_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::due_ms`]. If older records of the same key must go first, `in_steps`
-    /// deletes only one of them per call. Returns [`to_mark`] of the expired row.
+    /// Deletes the records that expire at [`Self::due_ms`]. Older records of the same key may have to be deleted first;
+    /// with `in_steps`, each call deletes only one of those. Returns the key that may need a marker, see [`to_mark`].
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_next() {
             return None;
@@ -89,7 +91,7 @@ impl Topic {
         let keeps_values = self.bounds().keep_per_key.is_some();
         let table = self.table_mut()?;
         let row = table.get(table.next_expiry()?.1)?;
-        // An older value must not become current again.
+        // Also delete the key's older records, or one of them would become the key's value again.
         let takes_older = row.life == Life::Plain && (keeps_values || row.ends_key);
         let (offset, key, marked) = (row.offset, row.key.filter(|_| takes_older).cloned(), to_mark(row));
         if let Some(key) = key {

@@ -36,12 +36,12 @@ wire! { Compact:
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Since {
     pub segment: u64,
-    /// The first log entry that was not cleaned at that moment.
+    /// The first log entry that was not cleaned when the segment began.
     pub uncleaned: u64,
 }
 
 impl Since {
-    /// The changes since the start of the log are the whole topic.
+    /// The start of the log. Writing the changes since then writes the whole topic.
     pub(crate) const START: Self = Self {
         segment: 0,
         uncleaned: 0,
@@ -146,7 +146,8 @@ impl Topic {
         let first_bytes = reader.varint_u32("first span")?;
         self.read_lists(reader)?;
         self.trim(start);
-        // A span that was shortened in several steps was rounded differently than in this single step.
+        // Use the saved size of the first span. The writer may have trimmed the span in several steps, which rounds
+        // differently from the single trim above.
         if let Some(span) = self.spans.front_mut().filter(|span| span.first == start) {
             self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
             span.bytes = first_bytes;
@@ -197,8 +198,8 @@ impl Topic {
         topic
     }
 
-    /// Gives the span of the growing segment the time of the segment's end. Files of format 1 have no other time, and a
-    /// node that read such files must have the same state as one that applied the log.
+    /// Sets the time of the newest span to `clock_ms`, the time at which its segment is sealed. Files of format 1 store
+    /// only this time, and reading the files must give the same state as applying the log.
     pub(crate) fn round_age(&mut self, clock_ms: u64) {
         if let Some(span) = self.spans.back_mut() {
             span.clock_ms = clock_ms;

@@ -20,7 +20,7 @@ pub struct SegmentRange {
     pub runs: RunRange,
 }
 
-/// The records of a topic's spans in one chunk. They follow those of the previous run.
+/// The topic's records in one chunk, except those with a table row. They begin after the previous run's `last_offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
@@ -87,8 +87,8 @@ impl Topic {
         runs.get(runs.partition_point(|run| run.last_offset < offset))
     }
 
-    /// Returns the log index by which to search for a chunk with the stored record at `offset`. Returns `None` if the
-    /// record is known not to be in a chunk.
+    /// Returns an address for looking up the chunk of the record at `offset`. Returns `None` if the record is known not
+    /// to be in a chunk.
     pub(crate) fn chunk_index(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.log_index)
@@ -110,7 +110,7 @@ impl Topic {
         }
     }
 
-    /// Forgets the segments up to the log entry `cut`, and where deleted records were copied to.
+    /// Removes the ranges of the segments up to the log entry `cut`, and the copied runs below the topic's start.
     pub(crate) fn forget_places(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
         self.segment_ranges.shrink_to_fit();
@@ -119,7 +119,8 @@ impl Topic {
         }
     }
 
-    /// Replaces the runs of the growing segment with one range, and appends them to the segment's `rows`.
+    /// Moves the topic's runs into `rows`, the table of the segment that is being sealed. The topic keeps one
+    /// `SegmentRange` that points to them.
     pub(crate) fn seal_runs(&mut self, segment: u64, rows: &mut Vec<(u32, u64)>) {
         let runs = std::mem::take(&mut self.runs);
         let Some(base_offset) = runs.first().map(|run| run.base_offset) else {

@@ -11,7 +11,7 @@ use crate::{
     table::{PRIORITIES, Subset},
 };
 
-/// A search for the priority 0 visits this many records before it begins to count.
+/// A search for priority 0 checks this many records one by one. Then it switches to a binary search over counts.
 const VISITS: usize = if cfg!(test) { 1 } else { 8 };
 
 impl Topic {
@@ -20,7 +20,8 @@ impl Topic {
         row.map_or(0, |row| row.terms.priority)
     }
 
-    /// Returns the first stored record of a subset among `offsets`. With a `priority`, only its records count.
+    /// Returns the first offset within `offsets` that has a record of `subset`. If `priority` is given, the record must
+    /// have that priority.
     pub(crate) fn next_of(
         &self,
         subset: Subset<'_>,

@@ -6,12 +6,13 @@ use wiber_protocol::pattern::Pattern;
 use super::Topic;
 use crate::{Filter, Table};
 
-/// A step finds its records by their keys if the selection has at most this many keys. Otherwise it visits every row.
+/// Returns the maximum number of keys for which a purge looks up records by key. With more keys, the purge scans every
+/// row.
 fn few_keys() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 1_024 }
 }
 
-/// The work that is left for one log entry. Its unit is a visit to the next row, about 50 ns.
+/// The remaining work budget of one log entry. One unit is the cost of visiting a row, about 50 ns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Work(pub u64);
 
@@ -20,7 +21,7 @@ impl Work {
     pub(crate) const SEARCH: u64 = 4;
     pub(crate) const REMOVAL: u64 = 16;
 
-    /// Uses `units` if that many are left.
+    /// Subtracts `units` from the budget. Returns false, and subtracts nothing, if too few are left.
     pub(crate) fn take(&mut self, units: u64) -> bool {
         let left = self.0.checked_sub(units);
         self.0 = left.unwrap_or(self.0);
@@ -61,7 +62,7 @@ impl Purge {
         }
     }
 
-    /// Returns the work that a long filter adds to each visit.
+    /// Returns the extra work units that matching a long filter costs for each row.
     pub(crate) fn filter_work(&self) -> u64 {
         match &self.keys {
             Keys::Matching(filter) => (filter.cost() / 64).min(2 * Work::REMOVAL),
@@ -108,8 +109,8 @@ impl Topic {
         })
     }
 
-    /// Goes on with a purge as far as `work` allows. Returns whether it is complete. A table that is replaced as a whole
-    /// is added to `garbage`. Each visit to a row costs `filter_work` more.
+    /// Continues a purge until the budget `work` is used up. Returns whether the purge is complete. `filter_work` is
+    /// the extra cost of each visited row. If the purge replaces the whole table, the old table goes to `garbage`.
     pub(crate) fn purge_some(
         &mut self,
         purge: &mut Purge,
@@ -130,7 +131,8 @@ impl Topic {
         is_complete
     }
 
-    /// Lowers `before` past the records to keep. Returns whether all of them are passed.
+    /// Lowers `purge.before` to exclude the newest `purge.keep` selected records. Returns false if `work` runs out
+    /// first.
     fn pass_kept(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> bool {
         if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
             purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);
@@ -186,7 +188,7 @@ impl Topic {
         Some(offsets)
     }
 
-    /// Returns the next offsets to delete, and whether they are the last.
+    /// Scans rows until `work` is used up. Returns `(offsets to delete, whether the scan is complete)`.
     fn next_selected(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> (Vec<u64>, bool) {
         let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));

@@ -1,4 +1,4 @@
-//! Visits the stored records of a topic. A gap costs one step, however long it is.
+//! Iterates over the stored records of a topic. A run of deleted offsets is skipped in one step, however long it is.
 
 use std::{
     iter::{from_fn, successors},
@@ -51,7 +51,8 @@ impl Topic {
         offsets.map(move |offset| (offset, rows.next_if(|row| row.offset == offset)))
     }
 
-    /// Returns the first stored record of a lane among `offsets`. The index of the lanes must have reached them.
+    /// Returns the first offset within `offsets` that has a record of `lane`. The lane index must already cover
+    /// `offsets`.
     pub(crate) fn next_in_lane(&self, parts: u64, lane: &str, offsets: Range<u64>) -> Option<u64> {
         let next = if parts == 0 {
             self.next_stored(offsets.start)
@@ -84,8 +85,8 @@ impl Topic {
         }
     }
 
-    /// Visits the keys that may match `filter` in sorted order, beginning behind the key `after`. Returns each key, and
-    /// its records if it does match.
+    /// Returns the keys that may match `filter`, in sorted order, starting after the key `after`. A key that does match
+    /// comes with the offsets of its records.
     pub fn keys_matching<'a>(
         &'a self,
         filter: &'a Pattern,
@@ -95,7 +96,7 @@ impl Topic {
         keys.map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
     }
 
-    /// Returns the keys that [`Self::keys_matching`] visits, without matching them.
+    /// Returns the candidates for [`Self::keys_matching`]: the keys that begin with the filter's literal prefix.
     pub fn keys_near<'a>(
         &'a self,
         filter: &'a Pattern,
@@ -110,13 +111,13 @@ impl Topic {
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Returns the offset of the newest untracked record.
+    /// Returns the offset of the newest record that has no row in the table.
     pub fn newest_untracked(&self) -> Option<u64> {
         self.spans.back().map(|span| span.end() - 1)
     }
 
-    /// Goes back from the offset `before` over `count` records, or over `count` records of the filter's key. Returns the
-    /// topic's start if there are fewer.
+    /// Returns the offset that is `count` stored records before the offset `before`. With `Filter::Key`, only that
+    /// key's records count. Returns the topic's start if there are too few records.
     pub fn offset_back(&self, before: u64, count: u64, filter: Filter<'_>) -> u64 {
         let before = before.min(self.high_watermark + 1);
         let steps = usize::try_from(count).unwrap_or(usize::MAX);

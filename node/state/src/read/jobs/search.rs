@@ -13,16 +13,17 @@ use crate::{
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
 const VISITS: usize = 1_024;
-/// Cluster time can step back, so a search by time looks this much further.
+/// A search continues this far past the filter's `since_ms`, because cluster time can jump backwards.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
-/// The position of a search: the upper bound of the unvisited offsets, the upper bound of the unvisited delayed jobs, and the
-/// first new offset to check for jobs that became due.
+/// Where a search continues: `[offset, delayed, new]`. The offsets below `offset` and the delayed jobs numbered below
+/// `delayed` are not visited yet. The offsets from `new` on must be checked for delayed jobs that became due.
 pub type SearchPosition = [u64; 3];
 
 impl State {
-    /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
-    /// where to go on. The caller must check the conditions that need the job's message.
+    /// Does one step of a search, newest first. Returns `(jobs, next position)`; the position is `None` at the end.
+    /// There are up to `most` jobs, each with the position that resumes the search after it. The caller must still
+    /// check the conditions that need the job's message.
     pub fn search_jobs(
         &self,
         queue: &str,
@@ -116,10 +117,11 @@ impl State {
         (found, Some(position))
     }
 
-    /// Checks the name and the key of a job, as far as they are known without its message.
+    /// Returns false if the job's name or key is known to differ from the filter. Does not read the job's message.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
-            // An adopted card has not seen the headers of its delayed message.
+            // Compare the name only if the card knows it. A card that was added for an older message was made without
+            // the message's headers.
             let complete =
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))

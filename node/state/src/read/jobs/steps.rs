@@ -1,4 +1,5 @@
-//! Describes the steps, the children and the parent of a job, and finds out why a sleeper does not get on.
+//! Describes the steps, the children and the parent of a job. Also finds the *hindrance* of a sleeping job: the reason
+//! why the job or one of its descendants makes no progress.
 
 use std::collections::BTreeSet;
 
@@ -17,16 +18,18 @@ use crate::{
     jobs::{Card, Link, Phase, Slot, Stage, Step},
 };
 
-/// A page of children ends when their results and errors have this size, or after this many of them were passed or looked up.
+/// A page of children ends at the first of three limits: the size of the results and errors, the number of children
+/// scanned, and the number of children looked up.
 const PAGE_BYTES: u64 = 1 << 20;
 const PASSED_CHILDREN: usize = 65_536;
 const VISITED_CHILDREN: usize = 2_048;
-/// The search for a hindrance looks at the first open children of a join, and at the first one in each further queue.
+/// The search for a hindrance examines this many open children of a join. After those, it examines one child for each
+/// further queue.
 const FIRST_CHILDREN: usize = 16;
 const EXAMINED_JOBS: usize = 64;
 
 impl State {
-    /// Returns the use of the cluster's limits for sleepers, for the steps of open jobs, and for their children.
+    /// Returns three counts that the cluster limits: `[sleeping jobs, steps of open jobs, children of open jobs]`.
     pub fn step_usage(&self) -> [u64; 3] {
         [
             self.consumers.sleepers(),
@@ -54,13 +57,15 @@ impl State {
         join.map_or(0, |join| join.counts.total)
     }
 
-    /// Returns whether a job's progress is too young for another commit.
+    /// Returns whether the job's progress was stored less than `PROGRESS_PERIOD_MS` ago, so that a new report should
+    /// not be committed yet.
     pub fn has_fresh_progress(&self, queue: &str, serial: u64, now_ms: u64) -> bool {
         let progress = self.card_at(queue, serial).and_then(|card| card.progress);
         progress.is_some_and(|progress| now_ms < progress.clock_ms + PROGRESS_PERIOD_MS)
     }
 
-    /// Returns the steps of a job. Instead of its value, each has the offset and the size of its note.
+    /// Returns the steps of a job without their values. A step that has a value comes with `(offset, size)` of the note
+    /// that stores it.
     pub fn steps(&self, queue: &str, serial: u64) -> Vec<(JobStep, Option<(u64, u64)>)> {
         let card = self.card_at(queue, serial).unwrap_or_default();
         card.steps
@@ -84,7 +89,7 @@ impl State {
         shown
     }
 
-    /// Adds what every form of a record says about steps.
+    /// Fills in the job's progress and the step in which it sleeps. Both listings and full records show these fields.
     pub(super) fn add_progress(&self, card: &Card, record: &mut JobRecord) {
         record.progress = card.progress.map(|of| {
             Reported {
@@ -100,7 +105,8 @@ impl State {
         record.sleeps_in = sleeping.map(|step| self.shown_step(card, step));
     }
 
-    /// Adds what only the whole record of a job has. `may_read` says whether the user may know the jobs of another queue.
+    /// Fills in the fields that only a full job record has: steps, parent and hindrance. `may_read` says whether the
+    /// user may see the jobs of a given queue.
     pub fn add_steps(
         &self,
         queue: &str,
@@ -124,7 +130,7 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // A job without steps can wait for the key of a sleeper.
+        // Look for a hindrance even if the job has no steps, because a sleeping job may hold its key.
         let has_sleepers = self
             .consumers
             .get(&self.key_of(number))
@@ -166,7 +172,8 @@ impl State {
         Some(parent)
     }
 
-    /// Returns the register and the offset of a job that does not run, and the cause. That is the given job, or one below it.
+    /// Finds out why `job` makes no progress. Returns `((register number, offset), cause)` for the blocked job, which
+    /// is `job` itself or one of its descendants.
     fn hindrance(
         &self,
         job @ (number, offset): (u64, u64),
@@ -201,11 +208,12 @@ impl State {
             let card = self.jobs.card_of_child(id, (position, child))?;
             self.hindrance((child.number, child.offset), &card, now_ms, visits)
         });
-        // A child that cannot start needs a person, so it comes before one that only takes its time.
+        // Prefer a child that cannot start to one that is merely slow, because the former needs an operator.
         found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
     }
 
-    /// Returns a page of children without their results and errors, and for each child where these are.
+    /// Returns a page of a job's children, and a view of each child. The page lacks results and errors; the views say
+    /// where to read them.
     pub fn children(
         &self,
         queue: &str,

@@ -7,13 +7,14 @@ use wiber_protocol::pattern::Pattern;
 use super::{MAX_CANDIDATES, Matched};
 use crate::{ChunkPlace, State, Topic};
 
-/// With more matching topics than this, a reader visits every chunk instead of searching each topic for its next one.
+/// If more topics than this match, a reader visits every chunk instead of looking up each topic's next chunk.
 const MAX_SEARCHED_TOPICS: usize = 128;
 
 impl State {
-    /// Returns a test whether the record with a topic and an offset from the entry `log_index` is still stored.
+    /// Returns a predicate for the records of the entry `log_index`. Given a topic and an offset, it says whether that
+    /// record is still stored.
     pub fn stored_in<'a>(&'a self, log_index: u64) -> impl FnMut(&'a Arc<str>, u64) -> bool {
-        // The next record often has the same topic.
+        // Cache the last lookup, because consecutive records often have the same topic.
         let mut last: Option<(&Arc<str>, Option<&Topic>)> = None;
         move |name, offset| {
             last.take_if(|(known, _)| *known != name);
@@ -24,7 +25,8 @@ impl State {
 
     /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
     pub fn drop_dead(&self, entries: &mut Vec<Matched>) {
-        // For each topic, its first offset in a later entry. It limits the offsets in the earlier entries.
+        // The entries are visited newest first. `ends` holds each topic's first offset in a later entry, which is an
+        // upper bound for its offsets in the current entry.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
             let topic = self
@@ -97,7 +99,7 @@ impl State {
             .covering(topic.chunk_index(topic.next_stored(offset)?)?)
     }
 
-    /// Returns the offset after the topic's records in the chunks that end below the address `from`.
+    /// Skips the topic's records in all chunks that end below the address `from`, and returns the next offset.
     fn offset_in_chunks(&self, topic: &Topic, from: u64) -> u64 {
         let (mut first, mut beyond) = (topic.log_start_offset, topic.high_watermark + 1);
         while first < beyond {

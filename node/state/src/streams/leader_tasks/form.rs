@@ -22,7 +22,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The style of a consumer's name without its kind, which is NATS.
+/// Selects an encoding of a consumer's key that omits the kind, which is always NATS here.
 struct Nats;
 
 wire! { Compact:
