@@ -73,7 +73,8 @@ impl State {
             }
         }
         self.follow_losses();
-        // The records may have made a topic overdue, for example by setting its `max_age`.
+        // Expire records a second time, because this batch may have made more records expire, for example by setting
+        // `max_age`.
         self.expire_records(&mut applied.trimmed);
         self.expire_consumers(log_index);
         self.review_losses();
@@ -155,8 +156,8 @@ impl State {
         }
     }
 
-    /// Returns whether the record's connection is revoked. `last` keeps the answer for the previous record's sender, so that a
-    /// connection's records share one look-up. A revocation has no sender, and so ends that run.
+    /// Returns whether the record's sender is revoked. `last` caches the result for the previous record's sender. The
+    /// cache cannot become stale: a revocation record has no sender, so it replaces the cached value.
     fn is_revoked(&self, record: &Record, last: &mut (Option<Sender>, bool)) -> bool {
         if record.sender != last.0 {
             let is_revoked = record
@@ -167,7 +168,8 @@ impl State {
         last.1
     }
 
-    /// Returns the topics in which the batch can cancel jobs by newer records of their keys.
+    /// Returns the topics with `keep_per_key` for which the batch has keyed records. Such a record can displace, and so
+    /// cancel, an older job.
     fn replacing_topics<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
         let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
         let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];
@@ -181,7 +183,8 @@ impl State {
         keyed.map(|run| &run[0].topic).filter(replaces).collect()
     }
 
-    /// Shows the deletions so far to the consumers, before further records are deleted for a different cause.
+    /// Updates the consumers for the records deleted so far. Call it before deleting further records for a different
+    /// reason.
     fn follow_losses(&mut self) {
         if self.format.at_least(4) && self.topics.has_losses() {
             self.review_losses();
@@ -220,7 +223,8 @@ impl State {
         }
     }
 
-    /// Adds the batch to the weight of the growing segment, and to the bytes that count for the cluster's `retention`.
+    /// Adds the batch's size to two totals of the current index segment: its `weight`, and the bytes that count for the
+    /// cluster's `retention`.
     fn weigh(&mut self, entry_bytes: u64, batch: &Batch) {
         let (mut all, mut retained) = (0, 0);
         for run in batch.records.chunk_by(|a, b| a.topic == b.topic) {
@@ -307,7 +311,8 @@ impl State {
             Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.consumed(&key, done.as_slice()),
         }
-        // The cards may take back all that a pull has got, see `check_start`.
+        // Updating the cards can withdraw deliveries, see `check_start`. If the pull loses all its jobs that way,
+        // report 0 jobs.
         if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
             (action, outcome)
             && self.jobs.has_queue(&key.topic)
@@ -326,7 +331,8 @@ impl State {
 
     /// Notes that the dead letter of the record at `offset` was just stored.
     fn dead_letter_stored(&mut self, key: &Key, offset: u64) {
-        // A rejected message has no last grant, so it gets no second advisory here.
+        // Send the advisory `MaxDeliveries`, unless the message was rejected. A rejection has its own advisory, and
+        // `last_grant` returns `None` for it.
         if let Some(grant) = self
             .consumers
             .get(key)
@@ -367,7 +373,8 @@ impl State {
         self.store_as(record, false)
     }
 
-    /// A released result gets a light row on any topic. See [`crate::Row::is_light`].
+    /// Stores `record` in its topic. `is_result` marks a job's result for `results.<queue>`, whose row always gets
+    /// [`crate::Row::is_light`].
     fn store_as(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;

@@ -1,10 +1,12 @@
-//! The records of single jobs, from log format 5 on.
+//! Stores a card for each job of a queue, from log format 5 on. Each queue has a *register*, which `number` identifies
+//! in this module. A *slot* is the position of a card in its register.
 //!
 //! The delivery engine knows a job only by its offset, and forgets it at its end. Users ask by id, and long after the end. So each
 //! job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its end. The large texts stay in the log. The data is
 //! the job's message, and results and errors are *notes* in a hidden topic, so cleaning, backups and erasing need nothing new.
 //!
-//! This part only stores the cards and finds them. The rules are in `apply/jobs.rs`, and the answers in `read/jobs.rs`.
+//! This module only stores and finds the cards. `apply/jobs.rs` has the rules for changing them, and `read/jobs.rs` the
+//! queries.
 
 mod card;
 mod cards;
@@ -52,7 +54,8 @@ pub struct Jobs {
     /// The registers by their numbers. The number distinguishes a queue from a deleted queue of the same name, whose cards
     /// are still being removed.
     registers: Journaled<u64, Register>,
-    /// The numbers of the open registers, by their queues and by their dead-letter topics.
+    /// Maps the name of each queue to the number of its register. `by_dead_topic` does the same for its dead-letter
+    /// topic.
     by_queue: BTreeMap<Arc<str>, u64>,
     by_dead_topic: BTreeMap<Arc<str>, u64>,
     /// The registers that have work left for later entries.
@@ -60,9 +63,10 @@ pub struct Jobs {
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
-    /// A disk was nearly full, so the jobs that ended before this time of the replicated clock go early.
+    /// Jobs that ended before this time of the replicated clock are removed early. The time advances when a disk is
+    /// nearly full.
     pub(crate) hurry_ms: u64,
-    /// The notes that no card needs any more. The current entry deletes them.
+    /// The offsets of the notes that no card needs any more. The current entry deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
     /// The next page to erase in the current entry, see [`crate::State::begin`].
     pub(crate) erasing: Option<PageKey>,
@@ -73,7 +77,8 @@ pub struct Jobs {
 #[derive(Clone, Debug, Default)]
 pub struct JobNews {
     pub signals: Vec<Signal>,
-    /// Whether jobs may have ended without a signal, because their queue is deleted or they have no cards.
+    /// Whether all waiting clients must check their jobs again. Jobs end without a `Signal` if their queue is deleted
+    /// or they have no cards.
     pub concerns_all: bool,
 }
 
@@ -82,12 +87,12 @@ pub struct JobNews {
 pub struct Signal(u64);
 
 impl Signal {
-    /// A job has got this id.
+    /// Returns the signal that a job with `id` was enqueued.
     pub fn of_id(queue: &str, id: &str) -> Self {
         Self::of((queue, id))
     }
 
-    /// The job with this serial has ended.
+    /// Returns the signal that the job with `serial` has ended.
     pub fn of_end(queue: &str, serial: u64) -> Self {
         Self::of((queue, serial))
     }
@@ -123,7 +128,7 @@ impl JobChanges {
     }
 }
 
-/// The sum of several [`JobChanges`]. It has no indexes.
+/// The result of replaying several [`JobChanges`]: the stored data of `Jobs`, without its indexes.
 #[derive(Default)]
 pub(crate) struct SavedJobs {
     registers: Journaled<u64, Register>,
@@ -178,12 +183,12 @@ impl Jobs {
         }
     }
 
-    /// Returns whether the topic is a queue whose jobs have records.
+    /// Returns whether the topic is a queue whose jobs have cards.
     pub fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
     }
 
-    /// Returns the value that the code of a program has last declared for each setting of a queue.
+    /// Returns the queue's settings as application code last declared them. An operator may have changed them since.
     pub fn code_of(&self, queue: &str) -> Option<&QueueChanges> {
         Some(&self.register(self.number_of(queue)?).code)
     }
@@ -224,7 +229,7 @@ impl Jobs {
         }
     }
 
-    /// Changes a register. A closed one goes when it has no work left.
+    /// Applies `change` to a register. Removes the register of a deleted queue once its cleanup is complete.
     pub(crate) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Register)) {
         self.registers.edit(&number, change);
         if self.register(number).is_busy() {
@@ -247,16 +252,17 @@ impl Jobs {
         self.cards.with_id(number, self.register(number).first_offset, id)
     }
 
-    /// Returns where the card of a serial is, or would be.
+    /// Returns the slot of the job with `serial`. The slot may have no card.
     pub(crate) fn slot_of(&self, number: u64, serial: u64) -> Slot {
         self.cards
             .slot_of(number, self.register(number).first_offset, serial)
     }
 
-    /// Removes a card, with its notes, its joins and its uses of labels.
+    /// Removes a card, and releases its notes, joins and labels.
     pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // Only the deletion of its queue removes an open job.
+            // An open job's card is removed only when its queue is deleted. Count the job as cancelled in its parent's
+            // join.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -286,7 +292,7 @@ impl Jobs {
         }
     }
 
-    /// Tells the joins that a job has ended, or is open again: that of its parent, and its own.
+    /// Updates the joins after a job has ended or was reopened. This covers the parent's join and the job's own joins.
     pub(crate) fn tell_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
             self.joins.note_end(link, card.state());
@@ -311,7 +317,7 @@ impl Jobs {
             .copied()
     }
 
-    /// Returns the card of a join's child, unless it is removed or its queue is deleted.
+    /// Returns the card of a join's child. Returns `None` if the card was removed or the child's queue is deleted.
     pub(crate) fn card_of_child(&self, join: u64, (position, child): (u64, Child)) -> Option<Card> {
         let card = self.cards.get(child.number, Slot::Offset(child.offset))?;
         let link = card.parent?;
@@ -325,7 +331,7 @@ impl Jobs {
             + self.joins.encoded_bytes()
     }
 
-    /// Returns this part's share of [`crate::State::is_segment_full`].
+    /// Estimates the cost of saving the changes to this part. [`crate::State::is_segment_full`] uses the estimate.
     pub(crate) fn sealing_cost(&self) -> usize {
         2 * (self.cards.pages.changed()
             + self.registers.changed()
@@ -356,7 +362,8 @@ impl Jobs {
         }
     }
 
-    /// Checks the indexes, and that the cards refer to exactly the `notes`: the offsets stored in the hidden topic.
+    /// Checks the indexes, and checks that the cards refer to exactly the stored notes. `notes` yields the offsets of
+    /// those notes.
     pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> Checked {
         let (rebuilt, mut needed) = (Self::new(self.saved()), Vec::new());
         let mut is_found = true;

@@ -20,12 +20,13 @@ use crate::{
     ids::{content, without_trace},
 };
 
-/// The room under each limit that the earlier records of an atomic batch will use once they are stored.
+/// The totals that the already checked records of an atomic batch will add to each limit.
 #[derive(Default)]
 pub(super) struct Claims<'a> {
-    /// Whether more records follow. A single record needs no claims.
+    /// Whether an atomic batch is being checked, rather than a single record.
     pub(super) is_batch: bool,
-    /// Whether the record is a released result, which counts as an ended job and not as a tracked record.
+    /// Whether the record is a job's result for `results.<queue>`. It counts towards the limit of ended jobs, not of
+    /// tracked records.
     is_result: bool,
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
@@ -33,13 +34,15 @@ pub(super) struct Claims<'a> {
     /// The number of delayed jobs that the batch will replace. `cancelled` counts the other jobs that it may replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
-    /// The queue and the offset of the job that the batch finishes. Its unique name counts as free.
+    /// `(queue, offset)` of the job that the batch acknowledges. New jobs of the batch may reuse that job's unique
+    /// name.
     pub(super) finished: Option<(&'a str, u64)>,
-    /// The records and bytes of each topic that refuses new records when it is full.
+    /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
-    /// The topic and key of each record that displaces older ones.
+    /// The `(topic, key)` pairs that the batch has used in topics with `keep_per_key`. Only the first record of a pair
+    /// is credited with displacing an older record.
     keys: BTreeSet<(&'a str, &'a str)>,
-    /// The messages of each subject that refuses new ones when it is full.
+    /// The number of messages that each subject will have. Used only if the stream refuses messages for a full subject.
     pub(super) subjects: BTreeMap<&'a str, u64>,
 }
 
@@ -59,9 +62,9 @@ impl Claims<'_> {
 }
 
 impl State {
-    /// Returns the outcomes of an atomic batch that must not be stored, or `None` to store all of its records. All
-    /// expectations refer to the state before the batch. The batch does not fail because of a duplicate job, or because a
-    /// record that `is_optional` has no room.
+    /// Checks an atomic batch. Returns `None` to store all its records, or else the outcome of each refused record. All
+    /// expected offsets refer to the state before the batch. A duplicate job does not fail the batch. Records for which
+    /// `is_optional` is true are not checked against the limits.
     pub(super) fn batch_refusal(
         &self,
         records: &[Record],
@@ -150,7 +153,7 @@ impl State {
         }
     }
 
-    /// Returns `record` in the form that is compared with its retries. From log format 4 on, that form has no trace headers.
+    /// Returns the form of `record` that deduplication compares. From log format 4 on, that form has no trace headers.
     pub(super) fn to_repeat<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
         if self.format.at_least(4) {
             without_trace(record)
@@ -189,7 +192,7 @@ impl State {
             .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
-    /// See [`crate::Row::is_light`].
+    /// Returns the value of [`crate::Row::is_light`] for `record`.
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
         let is_subject =
@@ -199,7 +202,7 @@ impl State {
             && (is_subject() || self.topics.get(&record.topic).is_some_and(Topic::deletes_done))
     }
 
-    /// Returns whether the cluster has room for one more delayed record.
+    /// Adds one delayed record to `claims`. Returns whether the total stays within the cluster's limit.
     pub(super) fn claim_delayed(&self, claims: &mut Claims<'_>) -> bool {
         claims.delayed += 1;
         self.delayed.count() + claims.delayed
@@ -246,7 +249,7 @@ impl State {
     }
 }
 
-/// Returns the terms of a job that is being enqueued. Returns `None` for a later copy of the job, such as its dead letter.
+/// Returns the enqueue options of a new job. Returns `None` for a later copy of the job, such as its dead letter.
 pub(super) fn terms_of(record: &Record) -> Option<&Terms> {
     record
         .extras()
@@ -254,7 +257,7 @@ pub(super) fn terms_of(record: &Record) -> Option<&Terms> {
         .filter(|_| Command::of(record) == Command::Publish)
 }
 
-/// Returns whether an enqueue has found its job stored already.
+/// Returns whether `outcome` says that a job with the same id or unique name already exists.
 pub(super) fn is_duplicate(outcome: PublishOutcome) -> bool {
     matches!(
         outcome,
@@ -305,7 +308,8 @@ fn fits<'a>(
         .or_insert((topic.records(), topic.bytes()));
     *records += u64::from(displaced_bytes.is_none());
     *bytes = *bytes + size - displaced_bytes.unwrap_or(0);
-    // A topic can be over a bound that was lowered. It still takes records that do not make it larger.
+    // A topic can exceed a limit after that limit was lowered. The topic then still accepts records that do not make it
+    // larger.
     bounds
         .max_records
         .is_none_or(|max| *records <= max.max(topic.records()))

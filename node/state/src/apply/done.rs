@@ -1,8 +1,8 @@
 //! Declares queues, and deletes finished records from topics with `retention: done`.
 //!
-//! A record is deleted when three conditions hold: a group has ended it, no other consumer needs it, and `keep_done` has
-//! passed. If a worker's answer meets the last condition, the same entry deletes the record. If the record is still too
-//! young, the topic's cursor deletes it later (`topic/ends.rs`).
+//! A record is deleted when three conditions hold: a group has ended it, no other consumer needs it, and `keep_done`
+//! has passed. If all three hold after a worker's answer, the same entry deletes the record. Otherwise the record is
+//! marked as ended. Each topic has a *cursor* that visits such records once they are old enough (`topic/ends.rs`).
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ use crate::{
     topic::Work,
 };
 
-/// The description of the dead-letter topic of a queue. Only a redrive or a drop ends its records.
+/// The description that identifies a queue's dead-letter topic. A record there counts as ended only after a redrive or
+/// a drop.
 const LETTERS: &str = "keeps dead letters until they are redriven or dropped";
 /// Maximum number of records that one change of a topic deletes.
 const STEP: usize = 64;
@@ -112,8 +113,8 @@ impl State {
         }
     }
 
-    /// Gives the dead-letter topic of a queue `retention: done` and the queue's `keep_done`, unless a user has configured
-    /// that topic. Returns whether the topic got these settings for the first time.
+    /// Configures the dead-letter topic `dead` with `retention: done` and the `keep_done` of `queue`, unless a user has
+    /// configured it. Returns whether the topic got these settings for the first time.
     pub(super) fn keep_letters(&mut self, queue: &str, dead: &Arc<str>) -> bool {
         let Some(queue) = self.topics.get(queue).filter(|queue| queue.deletes_done()) else {
             return false;
@@ -133,7 +134,7 @@ impl State {
         is_new
     }
 
-    /// Acts on the records that consumers have ended in the current entry.
+    /// Deletes the records that consumers have ended in the current entry, or marks them for later deletion.
     pub(crate) fn retire_ended(&mut self) {
         self.follow_jobs();
         let mut work = Work(4 * work_per_entry().0);
@@ -167,7 +168,8 @@ impl State {
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
     }
 
-    /// Returns whether an ended record has been kept long enough. For a job with a card, that counts from the job's end.
+    /// Returns whether `keep_done` has passed for an ended record. For a job with a card, that period starts at the
+    /// job's end.
     fn is_old(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
         topic.is_old(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
     }
@@ -205,8 +207,8 @@ impl State {
         }
     }
 
-    /// Deletes the records at `offsets` that are ended, old enough and needed by no consumer. `by` is the consumer that has
-    /// just released the records, and `ends` says whether that ends them.
+    /// Deletes the records at `offsets` that are ended, old enough and needed by no consumer. `by` is the consumer that
+    /// has just stopped needing them. If `ends` is true, all these records count as ended from now on.
     fn retire(
         &mut self,
         name: &Arc<str>,
@@ -252,7 +254,8 @@ impl State {
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
     }
 
-    /// Moves the cursors that are due, and deletes what they pass.
+    /// Advances the topics' cursors, and deletes the ended records whose `keep_done` has passed. `incoming` is the
+    /// number of records in the current entry.
     pub(super) fn remove_old_done(&mut self, incoming: usize) {
         let mut work = work_per_entry();
         while let Some((due_ms, name)) = self.topics.next_done().filter(|_| work.0 > 0) {
@@ -293,8 +296,9 @@ impl State {
         }
     }
 
-    /// Finds the records from the offset `next` on that were ended before their topic had `retention: done`: by any of its
-    /// consumers, or as the dead letters of `owner`. Returns false if `work` is used up before the end.
+    /// Finds the records that had already ended when their topic got `retention: done`, starting at the offset `next`.
+    /// For a dead-letter topic, `owner` is its consumer, and the redriven or dropped letters count as ended. Returns
+    /// false if the budget `work` runs out.
     pub(super) fn find_ended(
         &mut self,
         name: &Arc<str>,

@@ -1,7 +1,8 @@
 //! Applies a *finish*: an acknowledgement and the job's results as one atomic batch. The batch takes effect only if its
-//! receipt is current, so a job that runs twice does not publish its results twice.
+//! receipt belongs to the job's latest delivery. So a job that runs twice does not publish its results twice.
 //!
-//! The dedup window remembers each message of a finish under the receipt, so that a repeat gets the first answer.
+//! The dedup window remembers each message of a finish under the receipt. A resent finish therefore gets the original
+//! offsets.
 
 use wiber_protocol::{
     jobs::RESULTS_PREFIX,
@@ -12,7 +13,7 @@ use wiber_protocol::{
 
 use crate::{Command, Key, State, ids::content};
 
-/// The scope of the marks in the dedup window.
+/// The dedup window stores the messages of finishes under this scope, apart from ordinary message ids.
 const FINISHES: u64 = u64::MAX - 1;
 
 /// An atomic batch that begins with an acknowledgement.
@@ -38,7 +39,8 @@ impl<'a> Finish<'a> {
         })
     }
 
-    /// Returns the record by which the dedup window remembers the message at this position.
+    /// Returns a synthetic record that represents `messages[at]` in the dedup window. Its id consists of the group, the
+    /// receipt and `at`.
     fn mark(&self, at: usize) -> Record {
         let (
             message,
@@ -100,8 +102,8 @@ impl State {
         Some(std::iter::once(first).chain(rest).collect())
     }
 
-    /// Returns whether a message is a released result (see `jobs/notes.rs`). A finish succeeds even if such a result has no
-    /// room.
+    /// Returns whether `message` is the job's result for `results.<queue>`, as older libraries send it
+    /// (`jobs/notes.rs`). A finish succeeds even if such a result has no room.
     fn is_released_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)

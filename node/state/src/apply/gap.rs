@@ -1,7 +1,8 @@
-//! Counts the *gap*: the time between the moment of a backup and its restore.
+//! Accounts for the *gap*, the time between a backup and its restore: times to live and delays are shortened by that
+//! time.
 //!
-//! Moving the replicated clock would be simpler. But then retention would delete what an old backup was restored for. So the clock
-//! stays, and times to live and delays become shorter. All happens in one entry, which the restored node applies before it serves.
+//! Advancing the replicated clock would be simpler, but retention would then delete the very records that an old backup
+//! was restored for. The whole adjustment is one entry, which the restored node applies before it serves clients.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ impl State {
             from_ms: gap_ms,
             to_ms: 0,
         };
-        // The shortest time to live is a millisecond, and must be over.
+        // A time to live is shortened to no less than 1 ms. Advance the clock by 1 ms, so that those records expire
+        // below.
         self.advance_clock(self.clock_ms + 1);
         self.streams.time.count_gap(gap_ms);
         self.delayed.bring_forward(gap_ms, self.clock_ms);

@@ -1,7 +1,7 @@
 //! Applies the records that copy a stream from another server (`wiber_protocol::import`).
 //!
-//! The source has admitted the messages, so only the cluster's limits can refuse them. The source also decides what is
-//! deleted: a message stays although no consumer wants it yet.
+//! The source server has already accepted the messages, so only the cluster's own limits can refuse them. The source
+//! also decides what is deleted: an imported message is kept even if no consumer wants it yet.
 
 use wiber_protocol::{
     import::{ImportOp, Imported, MAX_SEQUENCE},
@@ -19,7 +19,7 @@ use crate::{
     streams::{Changed, StreamCopy, require},
 };
 
-/// Within one index segment, a topic's offsets may be this far apart.
+/// Maximum distance between a topic's first and last offset within one index segment.
 pub(super) const MAX_SEGMENT_OFFSETS: u64 = 1 << 31;
 
 impl State {
@@ -44,8 +44,8 @@ impl State {
         outcome
     }
 
-    /// Fails unless a pass of the import is open and nothing else has appended to the stream since. If `end` is given, it
-    /// must be the stream's last offset.
+    /// Checks that an import is between its `Begin` and `End`, and that no other client has appended to the stream
+    /// meanwhile. If `end` is given, it must equal the stream's last offset.
     fn require_pass(&self, name: &str, end: Option<u64>) -> Changed {
         let last = self.topics.high_watermark(name);
         let is_open = self.streams.copy(name) == Some(StreamCopy { last, is_open: true });

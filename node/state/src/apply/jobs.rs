@@ -1,4 +1,5 @@
-//! Keeps the cards of jobs (`crate::jobs`) in step with their queues. This file follows what a queue's group reports.
+//! Keeps the cards of jobs (`crate::jobs`) up to date. This file applies the events that a queue's group reports.
+//! `number` identifies the *register* that holds a queue's cards, and a *slot* is the position of one card.
 //!
 //! | file | rules for |
 //! |---|---|
@@ -40,7 +41,7 @@ use crate::{
 impl State {
     /// Brings the cards up to date with the groups. Call it before any decision that reads a card.
     pub(crate) fn follow_jobs(&mut self) {
-        // Following a delivery can take it back, which causes further reports.
+        // Loop, because processing a report can withdraw a delivery, which causes further reports.
         while !self.consumers.reports.is_empty() {
             self.follow_reports();
         }
@@ -64,7 +65,8 @@ impl State {
         self.jobs.open(Register {
             dead_topic: Key::queue(queue.clone()).dead_topic().into(),
             first_offset,
-            // A queue that is deleted and created again must not reuse the serials of its delayed jobs.
+            // Add the log index, so that a queue that is deleted and created again does not reuse the serials of its
+            // delayed jobs.
             next_delayed: first_offset.saturating_add(self.next_index()),
             start: self.topics.log_start_offset(&queue),
             adopts_after: (self.delayed.count_in(&queue) > 0).then(|| "".into()),
@@ -123,7 +125,8 @@ impl State {
             JobEvent::Ended(state) => self.end_job(number, slot, state),
             JobEvent::Redriven => self.reopen(number, slot),
             JobEvent::Dropped => {
-                // The group may have been moved back since that letter, and have run the job again.
+                // Cancel the job only if it is still dead. The group may have been moved back since the job died, and
+                // have run it again.
                 if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
                     && self.open_job(number, offset, self.clock_ms).is_none()
                 {
@@ -134,7 +137,8 @@ impl State {
         }
     }
 
-    /// Changes a card and returns it. A job that is older than its register gets its card now.
+    /// Applies `change` to a card and returns the result. Creates the card first if the job predates its queue's
+    /// register.
     fn edit_card(&mut self, number: u64, slot: Slot, mut change: impl FnMut(&mut Card)) -> Card {
         self.jobs
             .cards
@@ -151,8 +155,8 @@ impl State {
         let (date_ms, mut oldest) = (self.now().date_ms, None);
         let card = self.edit_card(number, slot, |card| {
             card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // Trim before adding the attempt. It may be withdrawn as unsent, and must not have displaced an older attempt
-            // then.
+            // Drop an old attempt before adding the new one, not after. The new attempt may be withdrawn as unsent, and
+            // the card must then still have `KEPT_RUNS` attempts.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
             card.runs.push(Run {
                 start_ms: card.since_enqueue(date_ms),
@@ -166,7 +170,9 @@ impl State {
         self.check_start(number, slot.number(), &card);
     }
 
-    /// Takes back a delivery that only the card shows to be wrong. No node sends a job before the end of its entry.
+    /// Withdraws a new delivery if the job is about to be cancelled with its parent, or has steps that its worker does
+    /// not support. Only the card has these facts. This is safe, because no node sends a job before the entry is fully
+    /// applied.
     fn check_start(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
             self.consumers
@@ -205,7 +211,7 @@ impl State {
         self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));
     }
 
-    /// Ends a job that no worker has any more, as done, cancelled or lost.
+    /// Records that a job is done, cancelled or lost, and frees its unique name. No worker may still have the job.
     fn end_job(&mut self, number: u64, slot: Slot, state: JobState) {
         let date_ms = self.now().date_ms;
         let outcome = if state == JobState::Done {
@@ -257,7 +263,8 @@ impl State {
             self.pass_name_on(number, name);
         }
         self.jobs.tell_joins(&card);
-        // A parent needs only the results of its children. Their steps must not use up the limit for those of open jobs.
+        // A child's card is kept for its parent, but the parent needs only the result. So drop the child's steps once
+        // half of `MAX_OPEN_STEPS` is used, to leave room for open jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);

@@ -1,7 +1,7 @@
 //! Applies the records that bring topics back from a backup (`crate::restores`).
 //!
-//! Records and cards arrive first, while nothing acts on them. Then one entry adds the groups and the joins. A record that has
-//! expired in between is a deletion like any other, which they follow afterwards.
+//! The records and cards are restored first, while the topics have no groups. Then one entry adds the groups and the
+//! joins. If a record has expired in between, the groups handle that like any other deletion.
 
 mod contents;
 
@@ -32,7 +32,7 @@ use crate::{
 const DONE: PublishOutcome = PublishOutcome::TopicChanged { removed: 0 };
 const REPEATED: PublishOutcome = PublishOutcome::Duplicate { offset: 0 };
 const ABORTED: PublishOutcome = PublishOutcome::NoSuchTopic;
-/// The record does not fit the earlier ones of its restore.
+/// The refusal for a record that is malformed, or inconsistent with the earlier records of its restore.
 const UNFIT: PublishOutcome = PublishOutcome::Conflict;
 
 type Decided<T = ()> = Result<T, PublishOutcome>;
@@ -46,13 +46,14 @@ fn part_of(restored: &Restored) -> Decided<Part> {
 }
 
 impl State {
-    /// Returns whether a change must wait for the end of a restore. [`Self::refusal`] decides about messages.
+    /// Returns whether `record` must be refused because it changes a topic that is being restored. [`Self::refusal`]
+    /// checks messages separately.
     #[inline]
     pub(super) fn disturbs_restore(&self, record: &Record) -> bool {
         self.restores.has(&record.topic)
             && match Command::of(record) {
                 Command::Topic(op) => *op != TopicAction::Delete,
-                // The workers of a replaced group must be able to learn that it is gone.
+                // Let these requests through, so that the workers of a replaced group learn that the group is gone.
                 Command::Work(op) => !matches!(
                     op.action,
                     WorkAction::Answer { .. }
@@ -197,7 +198,7 @@ impl State {
         Ok(DONE)
     }
 
-    /// Returns a topic that keeps the restore with this first record from beginning.
+    /// Returns the name of a topic that is in use and so blocks a restore. `first` is the restore's first record.
     pub fn taken_topic(&self, first: &Restored) -> Option<Arc<str>> {
         let Ok(Part::Begin { topics, .. }) = part_of(first) else {
             return None;
@@ -208,8 +209,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing a topic would lose something. Workers declare a deleted queue and their schedules again, so these
-    /// alone do not count.
+    /// Returns whether replacing the topic `name` would lose data. An empty queue and its workers' schedules do not
+    /// count, because workers declare them again after a deletion.
     fn is_taken(&self, name: &Arc<str>, stamp: Option<Stamp>) -> bool {
         let has_cards = |number| {
             self.jobs
@@ -249,7 +250,8 @@ impl State {
                 .map(|name| self.records_of(name))
                 .sum(),
         };
-        // The ids of a restore's joins follow from its first entry.
+        // Only one restore may begin in each entry, because the ids of its joins are derived from that entry's log
+        // index.
         require(
             self.restores
                 .open
@@ -310,7 +312,8 @@ impl State {
         self.consumers.touch(name);
     }
 
-    /// Nothing runs in a topic that is half there, and hidden cards belong to a restore.
+    /// Checks that all groups and schedules of a topic are paused during its restore. Also checks that all cards that
+    /// are still hidden belong to a running restore.
     pub(crate) fn check_restores(&self) -> Checked {
         let mut hidden = BTreeSet::new();
         for (token, restore) in &self.restores.open {

@@ -1,7 +1,7 @@
 //! Applies the changes and the runs of schedules.
 //!
-//! A due run names the revision of its schedule and carries the next plan. So one record both publishes the job and advances
-//! the schedule, and a run that was prepared for an older revision is refused.
+//! The record of a due run carries the schedule's revision and the plan for the next run. So one record both publishes
+//! the job and advances the schedule. A run that was prepared for an older revision is refused.
 
 use wiber_protocol::{
     jobs::QUEUE_GROUP,
@@ -15,7 +15,7 @@ use super::admission::Claims;
 use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
-    /// Starts the restored schedules of a topic, if a request has just resumed one of its groups.
+    /// Resumes the schedules that a restore has left paused, if `op` has just resumed a group of their topic.
     pub(super) fn follow_resume(&mut self, topic: &str, op: &WorkOp) {
         let changes = match &op.action {
             WorkAction::Define { changes, .. } => changes,

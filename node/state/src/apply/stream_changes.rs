@@ -86,12 +86,13 @@ impl State {
             self.topics
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
             if self.format.at_least(4) && first_offset > 1 {
-                // The skipped offsets were no jobs.
+                // Restart the groups' counts, so that the offsets below `first_offset` do not count as deleted jobs.
                 self.restart_groups(name);
             }
             return Ok(());
         };
-        // A stream that has the name of a topic by accident must not delete the topic's records.
+        // A new stream may take over a topic with records only if their limits are equal. Otherwise an accidental clash
+        // of names could delete the topic's records.
         let limits = |of: &TopicSettings| {
             let discard = of.max_bytes.or(of.max_records).map(|_| of.discard);
             (
@@ -196,7 +197,7 @@ impl State {
         Ok(())
     }
 
-    /// Applies answers by offset. `reason` is that of a termination.
+    /// Applies `acks`, a list of `(offset, answer)`. `reason` is the client's text for `Ack::Terminate`, or empty.
     fn acknowledge(&mut self, key: &Key, record: &Record, acks: &[(u64, Ack)], reason: &str) -> Changed {
         let (by_interest, env) = (
             self.streams.keeps_by_interest(&key.topic),
@@ -213,7 +214,8 @@ impl State {
         Ok(())
     }
 
-    /// Notes that a consumer is done with these messages.
+    /// Deletes the messages at `offsets` that the consumer `key` has finished, if the stream's retention policy
+    /// requires that.
     pub(super) fn consumed(&mut self, key: &Key, offsets: &[u64]) {
         if !self
             .streams

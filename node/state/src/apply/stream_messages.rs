@@ -1,4 +1,5 @@
-//! Applies the rules that a stream has for the messages of NATS clients, beyond those of its topic.
+//! Applies the rules of a NATS stream to incoming messages, in addition to the rules of the stream's topic. A *rollup*
+//! is a message that deletes the earlier messages of its subject, or of the whole stream.
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -14,9 +15,11 @@ use crate::{
     topic::{Keys, Purge, Work},
 };
 
-/// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
+/// Maximum number of keys that a wildcard in a rollup or an expected subject may cover. The limit keeps a message quick
+/// to apply.
 pub const WILDCARD_KEYS: usize = 1_024;
-/// Maximum size of the marker that purges a key. Even a full bucket must accept such a marker.
+/// Maximum size of the rollup that purges a key of a NATS key-value bucket. Even a full bucket must accept such a
+/// message.
 const MARKER_BYTES: u64 = 384;
 
 impl State {
@@ -96,7 +99,7 @@ impl State {
             key.zip(topic.table())
                 .map_or(0, |(key, table)| table.version_count(key))
         };
-        // A full stream takes a rollup that replaces messages.
+        // Even a full stream accepts a rollup, if the rollup deletes stored messages.
         let replaces_messages = bounds.discard == Discard::New
             && message
                 .rollup
@@ -112,7 +115,7 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // The message takes the place of its schedule, or of an expired message.
+            // Accept the leader's message despite the limit, because it replaces its schedule or an expired message.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {
@@ -132,7 +135,8 @@ impl State {
         }
     }
 
-    /// Refuses a record of Wiber's own clients that a work queue could not delete after its acknowledgement.
+    /// Refuses a record without a key for a NATS work queue, which could not delete that record after its
+    /// acknowledgement. Only Wiber's own clients send such records.
     pub(super) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         let is_refused = self.streams.deletes_consumed(&record.topic)
             && record.extras().key.is_none()

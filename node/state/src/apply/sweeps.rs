@@ -16,12 +16,12 @@ use crate::{
     topic::{Keys, Purge, Work},
 };
 
-/// A stream that loses messages all the time is swept at this interval.
+/// If deletions are too many to apply to a topic's consumers at once, a sweep applies them after this delay.
 const REVIEW_MS: u64 = 1_000;
 
 impl State {
-    /// Returns `None` until the sweeps of the request for `topic` in the entry `log_index` have ended. Then returns the
-    /// number of deleted records that the request's outcome did not count.
+    /// Checks on a deletion in `topic` that was requested in the entry `log_index`. Returns `None` while its sweeps
+    /// run. Afterwards, returns how many records were deleted in addition to the count in the request's outcome.
     pub fn swept(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted(topic, log_index)
@@ -61,7 +61,8 @@ impl State {
         }
     }
 
-    /// Does as much of a task as the current entry allows, and leaves the rest to later ones. The topic must be known.
+    /// Runs `task` within the current entry's budget, and queues the rest for later entries. The state must know
+    /// `topic`.
     fn begin_sweep(&mut self, topic: &Arc<str>, mut task: Task, log_index: u64) -> Unfinished {
         if let Task::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));
@@ -82,7 +83,7 @@ impl State {
         Some(promised.unwrap_or(0))
     }
 
-    /// Does one entry's work on the sweeps that wait.
+    /// Continues the queued sweeps, within one entry's budget.
     pub(super) fn sweep(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let mut work = work_per_entry();
         while work.take(Work::REMOVAL)
@@ -118,7 +119,7 @@ impl State {
         }
     }
 
-    /// Returns whether the task is complete.
+    /// Runs `task` until the budget `work` runs out. Returns whether the task is complete.
     fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut Work) -> bool {
         match task {
             Task::Records(purge, has_consumers) => {
@@ -196,12 +197,14 @@ impl State {
         }
     }
 
-    /// Deletes the selected records: in log format 3 as a sweep, and before that at once.
+    /// Deletes the records that `purge` selects. From log format 3 on this is a sweep, and older formats delete all at
+    /// once.
     pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> Unfinished {
         self.start_task(name, Task::Records(purge, has_consumers))
     }
 
-    /// Starts a task that no request waits for. Returns false if the stream has one of this kind already.
+    /// Starts a background task that no request waits for. Returns false if the topic already has a task of the same
+    /// kind.
     pub(super) fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
         let is_new = !self.sweeps.repeat(name, &task);
         if is_new {
@@ -210,14 +213,14 @@ impl State {
         is_new
     }
 
-    /// Deletes the messages that no consumer needs any more, if the stream keeps them by interest.
+    /// Deletes the messages that no consumer needs any more, if the stream has the NATS retention policy `interest`.
     pub(super) fn review_interest(&mut self, name: &Arc<str>) {
         if self.streams.keeps_by_interest(name) {
             self.start_upkeep(name, Task::Unwanted(0, false));
         }
     }
 
-    /// Makes the schedules and the consumers follow the deletions of the current entry.
+    /// Updates the cards, the NATS schedules and the consumers for the records that the current entry has deleted.
     pub(super) fn review_losses(&mut self) {
         let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
         for (name, offsets) in self.topics.take_losses() {

@@ -15,8 +15,8 @@ use crate::{
     topic::{Keys, Purge},
 };
 
-/// The scope in which the ids of changes are remembered. Unlike message ids, they outlive a deletion, so that a
-/// late retry cannot delete the topic's successor.
+/// The dedup window stores the ids of topic changes under this scope. Unlike message ids, they survive the topic's
+/// deletion, so a late retry cannot delete a new topic of the same name.
 const CHANGES: u64 = u64::MAX;
 
 impl State {
@@ -102,7 +102,7 @@ impl State {
         Ok(None)
     }
 
-    /// Cancels a delayed message on request. Returns whether there was one.
+    /// Cancels the delayed message with `id`. Returns whether that message existed.
     pub(super) fn cancel_delayed(&mut self, name: &Arc<str>, id: &str) -> bool {
         let was_delayed = self.remove_delayed(name, id);
         if was_delayed {
@@ -112,7 +112,8 @@ impl State {
         was_delayed
     }
 
-    /// Returns where the newest message with this id is, if that is known without reading records.
+    /// Returns whether the newest message with `id` is delayed, stored or cancelled. Returns `None` if the state alone
+    /// cannot tell.
     pub fn whereabouts(&self, name: &Arc<str>, id: &str) -> Option<Whereabouts> {
         if self.delayed.get(name, id).is_some() {
             return Some(Whereabouts::Delayed);
@@ -188,7 +189,7 @@ impl State {
         Ok(())
     }
 
-    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    /// Moves the groups of a deleted topic to offset 1, because the topic's offsets begin at 1 again.
     pub(super) fn restart_groups(&mut self, name: &Arc<str>) {
         self.groups.restart_topic(name);
         self.consumers.restart_groups(name, self.now().with(&self.topics));

@@ -7,7 +7,8 @@ use crate::{Row, Topic, Versions};
 /// [`Selector::leap`] may look up one key per this many unread records, and at most [`MAX_KEYS`] keys.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
-/// A step of a search may spend this [`Pattern::cost`] on its filters, but visits at least [`FEWEST_VISITS`] records.
+/// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. Even with expensive filters,
+/// a step may visit [`FEWEST_VISITS`] records.
 const STEP_COST: u64 = 1 << 20;
 const FEWEST_VISITS: usize = 64;
 
@@ -16,11 +17,12 @@ const FEWEST_VISITS: usize = 64;
 pub struct Selector<'a> {
     /// The name of the stream.
     pub stream: &'a str,
-    /// The wanted subjects. An empty list stands for all subjects.
+    /// The wanted subjects. An empty list means all subjects.
     pub filters: &'a [Pattern],
     /// Below this offset, only the newest record of each key is wanted.
     pub newest_below: u64,
-    /// Whether a filter never matches a record without a key. This is the rule for groups.
+    /// If true, a record without a key matches no filter. Groups set this. Otherwise the topic's name serves as the
+    /// subject.
     pub needs_key: bool,
 }
 
@@ -65,7 +67,7 @@ impl<'a> Selector<'a> {
             let (prefix, Some(table)) = (filter.prefix(), topic.table()) else {
                 return false;
             };
-            // The keys are sorted, and `/` follows the dot.
+            // `/` is the character after `.`, so `orders/` sorts after every key that starts with `orders.`.
             let behind = prefix.strip_suffix('.').map(|name| format!("{name}/"));
             filter.as_str().strip_prefix(prefix) == Some(">")
                 && table
@@ -81,8 +83,8 @@ impl<'a> Selector<'a> {
                 && (self.matches_without_key() || topic.count_untracked(from..u64::MAX) == 0))
     }
 
-    /// Returns an offset from `from` on, below which no record is wanted. If the filters match few subjects, it is that of
-    /// their next record.
+    /// Returns the offset to which a search at `from` can skip without missing a wanted record. If the filters match
+    /// few keys, this is the next record with one of those keys. Otherwise it is `from`.
     pub fn leap(&self, topic: &Topic, from: u64) -> u64 {
         let end = topic.high_watermark + 1;
         let most = usize::try_from(end.saturating_sub(from) / RECORDS_PER_KEY)
@@ -106,7 +108,8 @@ impl<'a> Selector<'a> {
         }
     }
 
-    /// Visits the stored records from `from` on. Returns the offset of each, and its size if it is wanted.
+    /// Yields `(offset, size)` for each stored record, starting at `from`. The size is `None` if the record is not
+    /// wanted.
     pub fn scan(self, topic: &Topic, from: u64) -> impl Iterator<Item = (u64, Option<u64>)> {
         self.scan_keys(topic, from)
             .map(|(offset, _, size)| (offset, size))

@@ -26,7 +26,8 @@ use crate::mutant::{self, Mutant};
 /// again, or becomes a dead letter if it has had its last attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition<'a> {
-    /// An attempt begins. A NATS consumer has no `holder`, so its job waits for the deadline `due_ms` like for a retry.
+    /// An attempt begins. In a NATS consumer, `holder` is 0, and the job is scheduled for redelivery at its deadline
+    /// `due_ms`.
     Delivered {
         delivery: u64,
         holder: u64,
@@ -43,9 +44,9 @@ pub(crate) enum Transition<'a> {
     Rejected {
         due_ms: u64,
     },
-    /// The same in a NATS consumer without dead letters. The job counts as cancelled.
+    /// Like `Rejected`, in a NATS consumer without dead letters. The job counts as cancelled.
     Terminated,
-    /// The job must wait, and gets its attempt back.
+    /// The worker postpones the job until `due_ms`. The attempt does not count.
     Deferred {
         due_ms: u64,
     },
@@ -53,17 +54,18 @@ pub(crate) enum Transition<'a> {
     Slept {
         due_ms: u64,
     },
-    /// The worker of a job without a holder needs more time. A holder keeps the deadlines of its jobs itself.
+    /// The worker extends the deadline to `due_ms`. Used only for a job without a holder, because a holder stores the
+    /// deadlines itself.
     Extended {
         due_ms: u64,
     },
     /// The worker of a cancelled job has stopped.
     Stopped,
-    /// The worker has reported an error. `None` removes the last one.
+    /// The worker has reported an error text. `None` removes the job's stored error.
     Reported(Option<&'a str>),
 
     // A job leaves its holder without an answer.
-    /// The deadline has passed. The job has its next attempt alone if it `is_isolated`, and is otherwise no longer isolated.
+    /// The deadline has passed. `is_isolated` says whether the job is isolated for its next attempt.
     TimedOut {
         due_ms: u64,
         is_isolated: bool,
@@ -74,32 +76,33 @@ pub(crate) enum Transition<'a> {
     },
     /// The delivery has reached no worker, so the attempt does not count.
     Unsent,
-    /// The cluster has ended the membership. The worker may run on, so the job counts as running and its receipt stays current.
+    /// The cluster has removed the job's member. The worker may still be running, so the job counts as running and its
+    /// receipt stays valid.
     Orphaned {
         due_ms: u64,
     },
-    /// Like `Orphaned`, and the attempt does not count, because the worker could not answer on a full disk.
+    /// Like `Orphaned`, but the attempt does not count, because a full disk kept the worker from answering.
     Excused {
         due_ms: u64,
     },
     /// The deadline of a job without a holder has passed. The job stops counting as running.
     Overdue,
 
-    // A job waits elsewhere, or for another time.
+    // The following transitions change where a job waits, or until when.
     Rescheduled {
         due_ms: u64,
     },
     Woken {
         due_ms: u64,
     },
-    /// The job has got its first step.
+    /// The job has stored its first step.
     Stepped,
-    /// See [`Steps::SetAside`]. `Recalled` puts the job back among the others.
+    /// No worker that supports steps has room for the job, see [`Steps::SetAside`]. `Recalled` undoes this.
     SetAside,
     Recalled,
-    /// The job no longer has to go alone.
+    /// The job is no longer isolated.
     Cleared,
-    /// Another job has the lock of its key.
+    /// The job must wait, because another job holds the lock of the same key.
     Queued,
     /// The job gets the lock of its key.
     Unqueued {
@@ -107,21 +110,23 @@ pub(crate) enum Transition<'a> {
     },
     /// The job is due, and waits for the turn of its lane.
     Ready,
-    /// The job leaves its lane's turn or its holder, and is otherwise unchanged.
+    /// The job is removed from its holder or from its lane's due jobs. Nothing else changes.
     Returned,
-    /// The consumer has other lanes now.
+    /// The job moves to the given lane, because the consumer's lanes have changed.
     Sorted(LaneId),
 
     // A job will not be delivered again.
-    /// The job is cancelled or purged. If a worker has it, it keeps its key and its place until the attempt ends.
+    /// The job is cancelled or purged. A running job keeps its key locked and counts for `max_running` until the
+    /// attempt ends.
     Doomed(Fate),
     /// Like `Doomed`, because the job's record is deleted. The job's error is removed, too.
     Deleted(Fate),
-    /// The time of a job with a fate is over, so no answer counts any more.
+    /// The last attempt of a cancelled or deleted job is over, so its receipt expires.
     Lapsed,
 
     // A job ends.
-    /// Its dead letter is stored at the offset `letter`. A job that `parks` stays pending, and keeps its key locked.
+    /// The job's dead letter is stored at the offset `letter`. If `parks` is set, the job stays pending and keeps its
+    /// key locked.
     Dead {
         letter: u64,
         parks: bool,
@@ -130,7 +135,7 @@ pub(crate) enum Transition<'a> {
     Unparked,
     /// A message has had its last attempt in a NATS consumer without dead letters.
     GivenUp,
-    /// The job ends without an answer of its own.
+    /// The job ends in the given state without a worker's answer to it, for example because it is cancelled or deleted.
     Ended(JobState),
 }
 
@@ -150,7 +155,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns whether the job stays with its holder, or in its lane's turn. Every other transition takes it from there.
+    /// Returns whether the job stays with its holder or among its lane's due jobs. All other transitions remove the job
+    /// from both.
     pub(crate) fn keeps_place(self) -> bool {
         matches!(
             self,
@@ -165,7 +171,7 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns the final state that the job is counted in from now on.
+    /// Returns the state in which the ledger counts the job, or `None` if this transition counts no end.
     pub(crate) fn final_state(self) -> Option<JobState> {
         match self {
             Self::Acknowledged => Some(JobState::Done),
@@ -191,7 +197,7 @@ impl Transition<'_> {
                     job.due_ms = due_ms;
                 }
             }
-            // A worker that answers has not crashed, so these three reset `losses`.
+            // A worker that answers has not crashed, so `Nacked`, `Rejected` and `Deferred` reset `losses` to 0.
             Self::Nacked { due_ms } => job.fail(Failure::Nacked, due_ms, 0),
             Self::Rejected { due_ms } => job.fail(Failure::Rejected, due_ms, 0),
             Self::Deferred { due_ms } => {

@@ -1,4 +1,4 @@
-//! What a consumer tells its node and the listings. Nothing here decides anything.
+//! Read-only queries on a consumer, for listings, reports and the node that sends its jobs.
 
 mod jobs;
 mod lanes;

@@ -1,4 +1,5 @@
-//! What the state keeps of one job. Whether an open job waits, runs or retries is not here, because its group knows that.
+//! The card of one job: its id, attempts, steps and end. The queue's group, not the card, knows whether an open job
+//! waits, runs or retries. A *register* holds the cards of one queue.
 
 use wiber_protocol::{
     codec::Compact,
@@ -17,7 +18,8 @@ use crate::delayed::Due;
 /// An ended job's id, state and result stay at least this long.
 const SHORTEST_KEEP_MS: u64 = 60_000;
 
-/// The place of a card within its queue. The card of a delayed job moves to the job's offset when that is known.
+/// The position of a card within its queue. A delayed job has no offset yet, so it gets a `Delayed` number. Its card
+/// moves to `Offset` when the delay ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Slot {
     Offset(u64),
@@ -26,19 +28,21 @@ pub(crate) enum Slot {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Card {
-    /// Empty for a job that is older than its register.
+    /// The job's id. Empty if the job was stored before its queue had a register.
     pub id: String,
-    /// In cluster time. The card's other dates count from this one, which keeps them short.
+    /// The cluster time of the enqueue. The card's other dates are milliseconds since this time, which keeps their
+    /// encoding short.
     pub enqueued_ms: u64,
     pub name: Label,
     pub user: Label,
-    /// Whether the job came by `ENQUEUE`. Other producers expect its result in `results.<queue>`.
+    /// Whether the job was stored by `ENQUEUE`. If not, its producer expects the result in the topic `results.<queue>`.
     pub is_enqueued: bool,
-    /// 0 if the job has not asked for its result.
+    /// How long the result is kept after the job's end, or 0 if the producer has not asked for a result.
     pub keep_result_ms: u64,
     pub runs: Vec<Run>,
     pub end: Option<End>,
-    /// For a job that was delayed: the number of its `Slot::Delayed`, and when it got its offset.
+    /// For a job whose delay has ended: `(number of its former delayed slot, milliseconds from the enqueue until it got
+    /// its offset)`.
     pub release: Option<(u64, u64)>,
     pub claim: Option<Claim>,
     /// The offset of the job's newest dead letter.
@@ -56,7 +60,7 @@ pub(crate) struct Run {
     pub worker: Label,
     pub version: Label,
     pub start_ms: u64,
-    /// The outcome and the duration.
+    /// `(outcome, duration in milliseconds)`, or `None` while the attempt runs.
     pub end: Option<(AttemptOutcome, u64)>,
     /// The offset of the note with its error.
     pub error: Option<u64>,
@@ -69,19 +73,21 @@ pub(crate) struct End {
     pub clock_ms: u64,
     pub date_ms: u64,
     pub result: StoredResult,
-    /// The digest of a done job's key. A purge of the key finds the result by it, also after the data has gone.
+    /// The hash of a done job's key. It lets a purge of that key find the result even after the job's message is
+    /// deleted.
     pub key: Option<u64>,
     /// The id of the job that has replaced this one.
     pub successor: Option<String>,
     pub crash: Option<Crash>,
 }
 
-/// Marks a job that died without an answer, until a worker has reported that to its application.
+/// Marks a job that died by a crash or timeout. The mark stays until a worker has reported the death to its
+/// application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Crash {
-    /// How many workers have claimed it.
+    /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
-    /// When the next worker may claim it, by the replicated clock.
+    /// When the next worker may claim the job, by the replicated clock.
     pub due_ms: u64,
 }
 
@@ -90,24 +96,24 @@ pub(crate) struct Crash {
 pub enum StoredResult {
     #[default]
     None,
-    /// At this offset of the hidden topic.
+    /// The result is the note at this offset of the hidden topic.
     Note(u64),
-    /// At this offset of `results.<queue>`, unless it has expired there.
+    /// The result is at this offset of `results.<queue>`, where older libraries expect it. It may have expired.
     Released(u64),
     /// `results.<queue>` had no room for the result.
     NoRoom,
 }
 
-/// A job's claim to a unique name. It ends with the job, so there is no lock that could be left behind.
+/// A job's claim to a unique name. The claim ends with the job, so a name cannot stay locked by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     /// The digest of the name.
     pub name: (u64, u64),
-    /// When the first job of a series of replacements was enqueued, by the replicated clock.
+    /// The time of the enqueue, by the replicated clock. A job that replaces another job inherits this time.
     pub series_ms: u64,
     /// From this time on, the job counts as started, so a new job no longer replaces it.
     pub deadline_ms: Option<u64>,
-    /// Set while the job waits for the end of its predecessor: when it would be due otherwise.
+    /// Set while the job waits for an earlier job with the same name to end. The value is the job's own due time.
     pub held: Option<Due>,
 }
 
@@ -133,7 +139,8 @@ pub(crate) fn digest(number: u64, text: &str) -> (u64, u64) {
 }
 
 impl Slot {
-    /// Returns the serial of a job whose card has begun here.
+    /// Returns the serial of a job whose card was created in this slot. Offsets give even serials, and delayed slots
+    /// odd ones.
     pub(crate) fn serial(self) -> u64 {
         serial_at(self.number()) + u64::from(self.offset().is_none())
     }
@@ -168,7 +175,7 @@ impl Card {
     /// A card keeps the first attempt, and the last ten.
     pub(crate) const KEPT_RUNS: usize = 11;
 
-    /// Returns the card of a job that is older than its register, and whose headers are thus unknown.
+    /// Returns a card for a job that was stored before its queue had a register. The job's id and headers are unknown.
     pub(crate) fn of_older_job(date_ms: u64) -> Self {
         Self {
             enqueued_ms: date_ms,
@@ -187,8 +194,9 @@ impl Card {
         self.end.as_ref().map(|end| end.state)
     }
 
-    /// Returns when the job ended, by the replicated clock, or `None` if its card must stay. A dead job stays for an
-    /// operator, and a child for its parent. A cancelled job that still runs must keep its unique name.
+    /// Returns when the job ended, by the replicated clock, or `None` if its card must not be removed yet. An operator
+    /// needs the card of a dead job, and a parent the cards of its children. A cancelled job that still runs must keep
+    /// its unique name.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
         let is_needed = self.claim.is_some() || self.parent.is_some_and(|link| link.is_kept);
@@ -203,14 +211,15 @@ impl Card {
         )
     }
 
-    /// Returns the unique name that the job has now. A dead job only remembers its name, for a retry.
+    /// Returns the hash of the unique name that the job holds. A dead job holds no name, but keeps its `claim` for a
+    /// retry.
     pub(crate) fn claimed_name(&self) -> Option<(u64, u64)> {
         self.claim
             .filter(|_| self.state() != Some(JobState::Dead))
             .map(|claim| claim.name)
     }
 
-    /// Counts the steps, without the signals whose waits have not begun.
+    /// Counts the steps. Signals that arrived before the job began to wait for them do not count.
     pub(crate) fn begun_steps(&self) -> usize {
         self.steps
             .iter()
@@ -222,12 +231,13 @@ impl Card {
         self.claim.is_some_and(|claim| claim.held.is_some())
     }
 
-    /// Converts a cluster time to the form of the card's dates.
+    /// Converts the cluster time `date_ms` to milliseconds since the job's enqueue.
     pub(crate) fn since_enqueue(&self, date_ms: u64) -> u64 {
         date_ms.saturating_sub(self.enqueued_ms)
     }
 
-    /// Ends the last attempt. A worker's own answer also corrects an earlier end, because a receipt outlives its timeout.
+    /// Records the outcome of the last attempt. A worker's answer overwrites an earlier outcome, because a worker can
+    /// still answer after a timeout.
     pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) {
         use AttemptOutcome::{Stopped, TimedOut, WorkerLost};
         let (now_ms, is_answer) = (

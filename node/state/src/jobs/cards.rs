@@ -1,4 +1,6 @@
-//! The cards of all queues, and their indexes. Only the pages are saved, and every change of a card keeps the indexes in step.
+//! The cards of all queues, and their indexes. `number` identifies a queue's *register*, and a *slot* is the position
+//! of a card in that register. Cards are stored in *pages* of 32 slots. Only the pages are saved, and the indexes are
+//! rebuilt from them.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -9,7 +11,7 @@ use super::{
 };
 use crate::{invariant::Invariant, journal::Journaled, mutant, sorted::reindex};
 
-/// The number of a register, and the first slot of a page.
+/// Identifies a page: `(register number, first slot of the page)`.
 pub(crate) type PageKey = (u64, Slot);
 
 #[derive(Clone, Debug, Default)]
@@ -21,10 +23,10 @@ pub(crate) struct Cards {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Indexes {
-    /// The pages by their two [`Times`].
+    /// The pages, sorted by the `finished_ms` of their [`Times`]. `by_due` sorts them by `due_ms`.
     by_finish: BTreeSet<(u64, PageKey)>,
     by_due: BTreeSet<(u64, PageKey)>,
-    /// The cards by their [`Facts`].
+    /// The cards, indexed by unique name. This and the next three indexes each use one field of [`Facts`].
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
@@ -34,16 +36,18 @@ struct Indexes {
     bytes: usize,
 }
 
-/// What the indexes know of a card, as far as that can change.
+/// The values under which a card is indexed and counted. Each edit compares the old values with the new ones.
 #[derive(Clone, Copy, Default)]
 struct Facts {
     name: Option<(u64, u64)>,
     key: Option<u64>,
-    /// The number of the register and the offset of the dead letter. The digests above already include that number.
+    /// `(register number, offset of the dead letter)`. `name` and `key` need no such pair, because their hashes include
+    /// the number.
     letter: Option<(u64, u64)>,
-    /// The number of the register, and when an unreported crash is due.
+    /// For an unreported crash: `(register number, time from which a worker may claim it)`.
     crash: Option<(u64, u64)>,
-    /// Steps take memory, too. So each one counts like a further job once the card is finished, and as an open step until then.
+    /// The card's contribution to `max_ended_jobs`: 1 plus its number of steps, because steps take memory, too. Until
+    /// the card is removable, this is 0 and the steps count in `open_steps`.
     finished: u64,
     open_steps: u64,
 }
@@ -76,7 +80,7 @@ impl Indexes {
         self.open_steps = self.open_steps + new.open_steps - old.open_steps;
     }
 
-    /// Takes the times and the size of a page before and after its change.
+    /// Reindexes a changed page. `old` and `new` are its `(times, size in bytes)` before and after the change.
     fn follow_page(&mut self, key: PageKey, old: (Times, usize), new: (Times, usize)) {
         reindex(&mut self.by_finish, &key, old.0.finished_ms, new.0.finished_ms);
         reindex(&mut self.by_due, &key, old.0.due_ms, new.0.due_ms);
@@ -98,7 +102,7 @@ fn measure(page: &Page) -> (Times, usize) {
 }
 
 impl Cards {
-    /// Builds the indexes, and shows each card to `visit`.
+    /// Builds the indexes from `pages`, and calls `visit` for each card.
     pub(super) fn new(pages: Journaled<PageKey, Arc<Page>>, mut visit: impl FnMut(&Card)) -> Self {
         let mut cards = Self::default();
         for (&(number, first), page) in pages.iter() {
@@ -155,7 +159,7 @@ impl Cards {
         self.pages.range(key..).next().map(|(key, _)| *key)
     }
 
-    /// Returns the pages that have removable cards, each with the earliest end among those cards. The earliest page is first.
+    /// Returns `(earliest end of a removable card, page)` for each page that has such cards, earliest first.
     pub(crate) fn by_finish(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }
@@ -192,7 +196,7 @@ impl Cards {
             .map(|(_, slot)| *slot)
     }
 
-    /// Returns the lowest offset below `before` of a done job whose key has this digest.
+    /// Returns the offset of the first done job whose key has the hash `key`. Only offsets below `before` count.
     pub(crate) fn first_of_key(&self, key: u64, before: u64) -> Option<u64> {
         self.indexes
             .keys
@@ -201,7 +205,8 @@ impl Cards {
             .map(|(_, offset)| *offset)
     }
 
-    /// Returns the slot of the card with the first of these dead letters.
+    /// Finds the cards whose dead letters have offsets in the range `letters`. Returns the slot of the card with the
+    /// lowest such offset.
     pub(crate) fn first_of_letters(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
         let mut found = self
             .indexes
@@ -210,7 +215,8 @@ impl Cards {
         found.next().map(|(_, offset)| Slot::Offset(*offset))
     }
 
-    /// Returns the slot of the first unreported crash that is due.
+    /// Returns the slot of the first job that died by a crash or timeout, and that a worker may claim for reporting at
+    /// `now_ms`.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes
@@ -228,7 +234,8 @@ impl Cards {
         self.edit_page((number, slot.page()), |page| page.set(slot, Some(card)));
     }
 
-    /// Changes a card, but not its id or its serial. Returns it, or `None` if there is none.
+    /// Applies `change` to a card, and returns the new card, or `None` if the slot is empty. `change` must not alter
+    /// the id or serial.
     pub(crate) fn edit(&mut self, number: u64, slot: Slot, change: impl FnOnce(&mut Card)) -> Option<Card> {
         let (old, card) = self.edit_page((number, slot.page()), |page| {
             let mut card = page.get(slot)?;
@@ -241,7 +248,7 @@ impl Cards {
         Some(card)
     }
 
-    /// Takes a card out. The caller becomes the owner of its notes and labels.
+    /// Removes and returns a card. The caller must release or reuse the card's notes and labels.
     pub(crate) fn remove(&mut self, number: u64, slot: Slot) -> Option<Card> {
         let card = self.get(number, slot)?;
         self.edit_page((number, slot.page()), |page| page.set(slot, None));
@@ -250,7 +257,7 @@ impl Cards {
     }
 
     pub(crate) fn change_times(&mut self, key: PageKey, change: impl FnOnce(Times) -> Times) {
-        // A page that stays the same need not be saved again.
+        // Edit the page only if its times change, because every edited page is saved again.
         if let Some(old) = self.pages.get(&key).map(|page| page.times)
             && let new = change(old)
             && new != old

@@ -1,4 +1,5 @@
-//! Finds the slot of a card by its id, or by the serial that it had while it was delayed.
+//! A compact hash index from a job's id to its *slot*, the position of its card. A job that was delayed is also indexed
+//! by its serial, because its card has moved to another slot.
 //!
 //! An entry has eight bytes: a part of the hash, and the low bits of the slot. So a hit is only a candidate, which the caller
 //! compares with the card. The hashes differ between nodes, so no decision may depend on the order of the candidates.
@@ -9,9 +10,9 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::card::Slot;
 
-/// There are many tables, so that growing one takes only a moment.
+/// The index is split into this many hash tables, so that resizing one table takes little time.
 const TABLES: usize = 256;
-/// This is enough for 2^39 jobs after a register's first one.
+/// The number of bits that an entry has for the slot. They cover 2^39 jobs, counted from the queue's first card.
 const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
@@ -22,13 +23,13 @@ pub(super) struct Finder {
     tables: Vec<HashTable<u64>>,
 }
 
-/// Returns the hash by which a table places an entry. It needs no card, so a table can grow by itself.
+/// Returns the hash table's hash for `entry`. It depends only on the entry, so resizing a table reads no cards.
 fn placing(entry: u64) -> u64 {
     (entry >> SLOT_BITS).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 impl Finder {
-    /// Returns the table and the entry for a name and a slot.
+    /// Returns `(index of the table, entry)` for mapping `name` to `slot`.
     fn entry(&self, name: impl Hash, slot: Slot) -> (usize, u64) {
         let hash = self.hasher.hash_one(name);
         (
@@ -55,7 +56,8 @@ impl Finder {
         }
     }
 
-    /// Returns the slots that may have this name. The numbers of all slots of its register begin at `first`.
+    /// Returns the slots whose cards may have `name`. `first` is the queue's lowest slot number, which supplies the
+    /// high bits that an entry omits.
     pub(super) fn candidates(&self, name: impl Hash, first: u64) -> impl Iterator<Item = Slot> {
         let ((at, sought), base) = (self.entry(name, Slot::Offset(0)), Slot::Offset(first).serial());
         let entries = self

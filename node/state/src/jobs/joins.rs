@@ -1,7 +1,9 @@
-//! The joins of all jobs: which children each has, and how these have ended.
+//! The joins of all jobs: the children of each join, and how each child has ended. A *chore* is work on a join's
+//! children that may take several log entries.
 //!
-//! A join keeps the state of each child itself, because a child's card can be purged while the parent sleeps. It stands outside
-//! the parent's card, so the end of a child changes one small page and one count. The rules are in `apply/jobs/children.rs`.
+//! A join stores the state of each child itself, because a child's card can be purged while the parent sleeps. A join
+//! is stored outside the parent's card, so the end of a child changes only one small page and the counts. The rules are
+//! in `apply/jobs/children.rs`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,36 +18,37 @@ use crate::{
 
 const PAGE_CHILDREN: u64 = 256;
 
-/// The children by the id of their join and the number of their page.
+/// The children of all joins, in pages. The key is `(join id, page number)`.
 pub(super) type Pages = Journaled<(u64, u64), Arc<Vec<Child>>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Join {
-    /// The number of the parent's register, and its offset. They mean nothing in [`Phase::Removed`].
+    /// The parent job: `(number of its queue's register, offset)`. Meaningless in [`Phase::Removed`].
     pub parent: (u64, u64),
     pub phase: Phase,
     pub counts: ChildCounts,
-    /// Whether the last piece of the list is stored.
+    /// Whether all children are stored. A parent can send its list of children in several pieces.
     pub is_listed: bool,
-    /// Whether the handler has got past the join.
+    /// Whether the parent's handler has continued past the join.
     pub is_complete: bool,
     /// Whether the parent does not wait for the children.
     pub is_detached: bool,
     pub chore: Option<Chore>,
 }
 
-/// What has become of the parent.
+/// The state of a join's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It may run again: it is open or dead.
+    /// The parent may still run: it has not ended, or it is dead and can be retried.
     #[default]
     Open,
     Ended,
     Removed,
 }
 
-/// Work for later: the children from the position `next` on must follow a change of the parent. After the last child, the
-/// parent is woken if it may be, or the join is removed.
+/// The remaining work on a join. The children from the position `next` on must still be updated after the parent's end
+/// or retry. Afterwards, the join is removed if its parent is gone. Otherwise the parent is woken if all children have
+/// ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chore {
     pub next: u64,
@@ -54,10 +57,11 @@ pub(crate) struct Chore {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// The number of its register. A later queue can get that number, so only a card that links back is the child's.
+    /// The register number of the child's queue. A later queue can reuse the number, so a card is the child's only if
+    /// it links to this join.
     pub number: u64,
     pub offset: u64,
-    /// See [`crate::fingerprint`].
+    /// A hash of the child's message, see [`crate::fingerprint`].
     pub print: u32,
     pub end: Option<JobState>,
 }
@@ -73,7 +77,7 @@ wire! { Compact:
 pub(crate) struct Joins {
     pub(super) all: Journaled<u64, Join>,
     pub(super) pages: Pages,
-    /// The joins by the times of their chores.
+    /// `(due time, join id)` for each join that has a chore.
     chores: BTreeSet<(u64, u64)>,
     children: u64,
     open_children: u64,
@@ -94,7 +98,8 @@ fn place_in_page(position: u64) -> usize {
 }
 
 impl Child {
-    /// Matches every child. A print includes the name of the queue, so a restore under another name leaves it unknown.
+    /// A `print` that matches every child. It is used after a restore under another name, because the hash includes the
+    /// queue's name.
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
@@ -105,7 +110,7 @@ impl Join {
             && self.chore.is_none_or(|chore| chore.next >= self.counts.total)
     }
 
-    /// Returns whether the parent has seen the ends of the children. A later retry of a child does not change them.
+    /// Returns whether the parent has received the children's outcomes. The join then ignores later retries of a child.
     pub(crate) fn is_final(&self) -> bool {
         self.is_complete && !self.is_detached
     }
@@ -115,7 +120,8 @@ impl Join {
         self.phase == Phase::Open && !self.is_detached
     }
 
-    /// Asks for the end of a chore, unless one is going on.
+    /// Schedules a chore that visits no child, and only wakes the parent or removes the join. Does nothing if a chore
+    /// exists.
     pub(crate) fn conclude(&mut self) {
         self.chore.get_or_insert(Chore {
             next: self.counts.total,
@@ -160,12 +166,12 @@ impl Joins {
         self.open_children
     }
 
-    /// Returns the time and the join of the earliest chore.
+    /// Returns `(due time, join id)` of the earliest chore.
     pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
         self.chores.first().copied()
     }
 
-    /// Returns the children from a position on, with their positions.
+    /// Returns `(position, child)` for the children of the join `id`, starting at the position `from`.
     pub(crate) fn children(&self, id: u64, from: u64) -> impl Iterator<Item = (u64, Child)> {
         let pages = self.pages.range((id, from / PAGE_CHILDREN)..=(id, u64::MAX));
         (from..=u64::MAX).zip(
@@ -218,7 +224,7 @@ impl Joins {
         position
     }
 
-    /// Counts the end of a child, or with `None` that it is open again.
+    /// Records a child's final state in its join. An `end` of `None` means that the child is open again.
     pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
         if self.get(link.join).is_none_or(|join| join.is_final()) {
             return;
@@ -263,7 +269,7 @@ impl Joins {
         }
     }
 
-    /// Returns about the size in a snapshot.
+    /// Estimates the size of the joins in a snapshot, in bytes.
     pub(super) fn encoded_bytes(&self) -> u64 {
         64 * self.all.len() as u64 + 16 * self.children
     }

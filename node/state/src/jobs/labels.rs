@@ -1,10 +1,11 @@
-//! The names of jobs, steps, users and workers. Millions of cards repeat a few of them, so a card has only their numbers.
+//! Interns the names of jobs, steps, users and workers. Millions of cards share a few names, so a card stores only a
+//! number for each name: its *label*.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::journal::Journaled;
 
-/// The number of a text. 0 stands for none.
+/// The number of an interned text, or 0 for no text.
 pub(crate) type Label = u64;
 
 /// The interned texts. A text is removed with the last card that uses it.
@@ -17,7 +18,8 @@ pub(crate) struct Labels {
 }
 
 impl Labels {
-    /// The caller must call [`Self::count_use`] for each label of each card.
+    /// Loads the saved texts, without use counts. The caller must then call [`Self::count_use`] for each label of each
+    /// card.
     pub(super) fn new(texts: Journaled<Label, Arc<str>>) -> Self {
         Self {
             numbers: texts.iter().map(|(label, text)| (text.clone(), *label)).collect(),

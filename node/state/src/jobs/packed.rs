@@ -1,4 +1,5 @@
-//! A card on its way from a backup into another state, which numbers its labels, notes and registers differently.
+//! The portable form of a card, for restoring a queue from a backup. A card refers to its labels (interned names),
+//! notes and register (its queue) by numbers. The target cluster has different numbers, so packing removes them.
 
 use wiber_protocol::{
     codec::Compact,
@@ -13,13 +14,14 @@ use crate::shift::Shift;
 #[derive(Debug)]
 pub(crate) struct Packed {
     pub slot: Slot,
-    /// Without its notes, and with the digests of the register 0.
+    /// The card without its notes. Its hashes of the unique name and the key are converted to register number 0.
     pub card: Card,
     /// The text of each label.
     texts: Vec<Option<String>>,
 }
 
-/// Where a card has a note. The numbers are positions among its attempts and its steps.
+/// The field of a card that refers to a note. `Error` has an index into the card's `runs`, and `Step` an index into its
+/// `steps`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NotePlace {
     Result,
@@ -33,7 +35,7 @@ wire! { Compact:
 }
 
 impl Card {
-    /// Moves the times for which the job waits.
+    /// Applies `shift` to the deadlines of the job's waits, and to the times in its claim to a unique name.
     pub(crate) fn shift_deadlines(&mut self, shift: Shift) {
         if let Some(claim) = &mut self.claim {
             claim.series_ms = shift.of(claim.series_ms);
@@ -50,7 +52,8 @@ impl Card {
         }
     }
 
-    /// Puts a note of this offset and size at a free place. Returns `None` if the card has no such place.
+    /// Makes the field `place` refer to the note at `offset`. Returns `None` if that field does not exist or already
+    /// has a note.
     pub(crate) fn attach(&mut self, place: NotePlace, (offset, bytes): (u64, u64)) -> Option<()> {
         match place {
             NotePlace::Result => {
@@ -100,7 +103,8 @@ impl Card {
             .chain(self.progress.as_mut().map(|progress| &mut progress.text))
     }
 
-    /// Converts the digests between the registers 0 and `number`, in either direction. See [`super::digest`].
+    /// Converts the card's hashes from register 0 to register `number`, or back. [`super::digest`] mixes the number in
+    /// by XOR.
     fn convert_digests(&mut self, number: u64) {
         let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
         for digest in name
@@ -113,7 +117,7 @@ impl Card {
 }
 
 impl Jobs {
-    /// Also returns the offsets of the card's notes.
+    /// Converts a card to its portable form. Also returns `(place, offset)` for each note that the card had.
     pub(crate) fn pack(
         &self,
         (number, slot): (u64, Slot),
@@ -139,7 +143,8 @@ impl Jobs {
         (Packed { slot, card, texts }, notes)
     }
 
-    /// Adds a card to a register. Returns false, and changes nothing, if the slot is taken or no job can have such a card.
+    /// Adds a packed card to the register `number`. Returns false, and changes nothing, if the slot is taken or the
+    /// card is invalid.
     pub(crate) fn unpack(
         &mut self,
         number: u64,
@@ -169,7 +174,8 @@ impl Jobs {
         is_valid
     }
 
-    /// Makes the cards of a restored queue visible. A review gives them their timers.
+    /// Makes the cards of a restored queue visible. Also schedules a pass over all these cards, which sets their
+    /// removal times.
     pub(crate) fn arrive(&mut self, number: u64) {
         self.edit(number, |register| {
             (register.is_arriving, register.unreviewed) =

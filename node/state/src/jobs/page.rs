@@ -1,4 +1,5 @@
-//! The cards of 32 consecutive slots, in their stored form. A decoded card would take five times the memory.
+//! A *page* holds the encoded cards of 32 consecutive slots (positions in a queue). Cards stay encoded, because decoded
+//! cards would take five times the memory.
 //!
 //! ```text
 //! page = { position: u8 · length: u16 · card }*      sorted by position
@@ -19,13 +20,13 @@ const HEAD_BYTES: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
-    /// A change copies these bytes, so they never have spare capacity.
+    /// The encoded cards. Each change allocates an exact copy, so no memory is wasted on spare capacity.
     bytes: Bytes,
     pub times: Times,
 }
 
-/// The earliest times of a page's cards, by the replicated clock. Timers know only pages, so they cost almost nothing for each
-/// card. A time may be too early, and the visit to the page then corrects it.
+/// The earliest end and the earliest due time among a page's cards, by the replicated clock. Timers exist per page, not
+/// per card, which keeps them cheap. A time may be too early, and is then corrected when the page is processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
     /// See [`Card::finished_ms`].
@@ -47,7 +48,7 @@ impl Times {
 }
 
 impl Slot {
-    /// Returns the first slot of this one's page.
+    /// Returns the first slot of the page that contains this slot.
     pub(crate) fn page(self) -> Self {
         self.with(self.number() / SLOTS * SLOTS)
     }
@@ -66,12 +67,12 @@ impl Page {
         self.bytes.is_empty()
     }
 
-    /// Returns about the size in a snapshot, with the page's key.
+    /// Estimates the size of the page and its key in a snapshot, in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         self.bytes.len() + 24
     }
 
-    /// Returns the position of each card, and where it is with its head.
+    /// Returns `(position in the page, byte range)` for each card. The range includes the card's three-byte header.
     fn places(&self) -> impl Iterator<Item = (u8, Range<usize>)> {
         let mut next = 0;
         std::iter::from_fn(move || {
@@ -132,7 +133,7 @@ impl Wire for Page {
     }
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        // A slice would keep the whole file in memory.
+        // Copy the bytes, because a slice of the reader's buffer would keep the whole file in memory.
         Ok(Self {
             bytes: Bytes::copy_from_slice(&reader.bytes(what)?),
             times: reader.get(what)?,

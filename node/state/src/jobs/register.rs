@@ -1,4 +1,5 @@
-//! What is known about the cards of one queue as a whole.
+//! A *register* is the state that all cards of one queue share, including the cleanup that is still to do. A *slot* is
+//! the position of one card in the queue.
 
 use std::{ops::Range, sync::Arc};
 
@@ -14,26 +15,28 @@ use super::card::{Card, Slot};
 pub(crate) struct Register {
     pub queue: Arc<str>,
     pub dead_topic: Arc<str>,
-    /// The records below this offset are older than the register. `apply` cannot read their ids, so their cards have none, and
-    /// begin with their next attempt.
+    /// The topic's next offset when the register was created. An earlier job gets a card only at its next attempt or
+    /// its end. That card has no id, because `apply` cannot read stored records.
     pub first_offset: u64,
-    /// The number for the next delayed job.
+    /// The slot number that the next delayed job gets.
     pub next_delayed: u64,
-    /// The topic's first offset when its deletions were last followed.
+    /// The topic's first offset at the last check for deleted records.
     pub start: u64,
-    /// The offset below which the queue was purged, and the replicated clock at that time.
+    /// The last purge of the whole queue: `(offset below which it deleted, time by the replicated clock)`.
     pub purged: (u64, u64),
-    /// When a job was last removed early, by the replicated clock, and how long it had been kept.
+    /// The last early removal of an ended job: `(time by the replicated clock, milliseconds since the job's end)`.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
-    /// Whether the cards are still arriving from a backup. Until then, nothing finds or visits them.
+    /// Whether the cards are still being restored from a backup. Meanwhile, lookups and cleanup ignore them.
     pub is_arriving: bool,
-    /// The value that the code of a program has last declared for each setting.
+    /// The queue's settings as application code last declared them. An operator may have changed them since.
     pub code: Arc<QueueChanges>,
 
-    /// The cards from the first slot to below the second one must be compared with the topic and the group.
+    /// The range of slots `(first, exclusive end)` whose cards may be outdated. Later entries check them against the
+    /// topic and the group.
     pub unreviewed: Option<(Slot, Slot)>,
-    /// The delayed messages behind this id may be older than the register, and then need cards.
+    /// Delayed messages that predate the register get their cards one by one, in the order of their ids. This is the
+    /// last id handled, or `None` when all are done.
     pub adopts_after: Option<Arc<str>>,
     /// Whether cards may still point to dead letters below the start of the dead-letter topic.
     pub has_lost_letters: bool,
@@ -50,8 +53,8 @@ impl Register {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
-    /// Returns whether a purge has deleted this done job. A job that the purge has cancelled keeps its card, so that clients
-    /// can see that.
+    /// Returns whether `card` belongs to a done job that a purge has deleted. An open job that the purge has cancelled
+    /// keeps its card, so that clients can see the cancellation.
     pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
         let (below, clock_ms) = self.purged;
         slot < Slot::Offset(below)

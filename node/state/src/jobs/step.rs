@@ -1,4 +1,5 @@
-//! What a card keeps of a job's steps, signals, progress and parent. Values and data are notes, so a step takes only a few bytes.
+//! The parts of a card that describe the job's steps, signals, progress and parent. A step's value and a signal's data
+//! are stored as notes, so a step takes only a few bytes here.
 
 use wiber_protocol::{
     codec::Compact,
@@ -12,24 +13,25 @@ use super::labels::Label;
 pub(crate) struct Step {
     pub name: Label,
     pub stage: Stage,
-    /// Both count from the job's enqueue.
+    /// The start of the step, in milliseconds since the job's enqueue. `end_ms` uses the same scale.
     pub start_ms: u64,
     pub end_ms: Option<u64>,
-    /// The offset and the size of the note with the value or the signal's data.
+    /// `(offset, size in bytes)` of the note that holds the step's value or the signal's data.
     pub note: Option<(u64, u64)>,
     /// Whether the job's last sleep was in this step.
     pub sleeps: bool,
 }
 
-/// A signal has the `print` of its data, which tells a repeat from another signal.
+/// The kind and state of a step. `print` is a hash of a signal's data, which distinguishes a resent signal from a
+/// different one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Value,
-    /// A signal whose wait has not begun.
+    /// A signal that arrived before the job began to wait for it.
     Early {
         print: u32,
     },
-    /// The deadline is a time of the replicated clock.
+    /// The job waits for a signal, at most until `deadline_ms` of the replicated clock.
     Waiting {
         deadline_ms: Option<u64>,
     },
@@ -46,7 +48,7 @@ pub(crate) enum Stage {
 pub(crate) struct Advance {
     pub millionths: u32,
     pub text: Label,
-    /// When it was reported, by the replicated clock.
+    /// When the worker reported this progress, by the replicated clock.
     pub clock_ms: u64,
 }
 
@@ -55,7 +57,7 @@ pub(crate) struct Advance {
 pub(crate) struct Link {
     pub join: u64,
     pub position: u64,
-    /// 1 for the child of a job that has no parent.
+    /// The child's nesting depth: 1 if its parent is not itself a child.
     pub level: u8,
     /// Whether the parent may still ask for the child's result, so that the card must stay.
     pub is_kept: bool,

@@ -1,4 +1,4 @@
-//! Asserts that the cards agree with their groups and joins, and that unique names hold.
+//! Checks that the cards agree with their groups and joins, and that no two runnable jobs share a unique name.
 
 use wiber_protocol::jobs::JobState;
 
@@ -42,7 +42,8 @@ impl State {
         Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
     }
 
-    /// A sleeper waits for something that can still happen, and a card stays only for a join that exists.
+    /// Checks that a sleeping job waits for an event that can still happen. Also checks that a card kept for a parent
+    /// links to an existing join.
     fn sleeps_rightly(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()
@@ -103,7 +104,7 @@ impl State {
         }
     }
 
-    /// A name has one job that may run, and at most one that is held behind it.
+    /// Checks that exactly one job with the card's unique name may run, and that at most one other job waits for it.
     fn respects_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
             let (held, free): (Vec<_>, Vec<_>) =

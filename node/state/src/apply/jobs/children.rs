@@ -1,9 +1,12 @@
-//! Stores the children of joins, wakes their parents, and lets children follow the end or the retry of their parent.
+//! Stores the children of joins and wakes their parents. Cancels the open children when their parent ends, and retries
+//! the dead children when their parent is retried. A parent sends its list of children in one or more *pieces*.
 //!
-//! A child is known by its position, so a run that lists it again does not store it again. Every end of a job passes `set_end` or
-//! the removal of its card, and both count it in its join. So no kind of end can leave a parent asleep.
+//! A child is identified by its position in the list, so a parent that runs again does not store it twice. Every job
+//! ends through `set_end` or the removal of its card, and both paths update the parent's join. So no kind of end can
+//! leave a parent asleep.
 //!
-//! A parent can have a million children, so all that concerns them together is a *chore*, which takes several entries.
+//! A parent can have a million children. So work on all children is a *chore*, which is spread over several log
+//! entries.
 
 use wiber_protocol::{
     job::{AttemptOutcome, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
@@ -30,7 +33,8 @@ fn level_of(card: &Card) -> u8 {
 }
 
 impl State {
-    /// Compares a piece with the stored children, and checks the new ones. `known` stands for the children before `messages`.
+    /// Compares a piece with the stored children, and checks the new children. The piece consists of `known`, the
+    /// hashes of children that are already stored, followed by `messages`.
     pub(super) fn plan_piece<'a>(
         &self,
         parent: &Card,
@@ -68,7 +72,8 @@ impl State {
         }
         for child in new {
             let extras = child.extras();
-            // With `is_sole`, a known id refuses the piece. Otherwise the join would lack that child.
+            // A child must have `is_sole`, so that a duplicate id fails the whole piece. Otherwise the duplicate would
+            // be skipped, and the join would lack that child.
             refuse_if(
                 extras.may_wait() || extras.terms().is_none_or(|terms| !terms.is_sole),
                 StepRefusal::BadChild,
@@ -129,7 +134,7 @@ impl State {
                 is_kept: !piece.is_detached,
             };
             let card = self.edit_card(number, Slot::Offset(offset), |card| card.parent = Some(link));
-            // A child that its group's filter skips has ended at once.
+            // If the group's filter skips the child, `store` has already cancelled it. Count that end in the join.
             if card.end.is_some() {
                 self.jobs.tell_joins(&card);
             }
@@ -142,7 +147,8 @@ impl State {
         });
     }
 
-    /// Makes a job dead whose run has listed other children. It could match their results with the wrong items.
+    /// Rejects a parent that has listed different children than in an earlier run. If it continued, it could match the
+    /// children's results with the wrong items.
     pub(super) fn reject_parent(&mut self, origin: Origin, number: u64, receipt: Receipt) {
         let (verdict, date_ms) = (
             Verdict::Reject {
@@ -158,8 +164,9 @@ impl State {
             });
     }
 
-    /// Opens the last join of a retried parent again if it has dead children, because the parent has probably died of them.
-    /// A join stays complete once a later step or join is stored, which may depend on its results.
+    /// Reopens the last join of a retried parent if that join has dead children, because they probably caused the
+    /// parent's failure. A join is not reopened once a later step or join is stored, because that step may depend on
+    /// the join's results.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let mut later_join_ms = None;
         for (at, step) in card
@@ -170,7 +177,8 @@ impl State {
             .take_while(|(_, step)| step.stage != Stage::Value)
         {
             let Some(id) = step.join() else { continue };
-            // Joins that have run side by side do not depend on each other.
+            // A later join that began before this join ended cannot depend on its results, and so does not prevent
+            // reopening.
             if later_join_ms < step.end_ms
                 && self
                     .jobs
@@ -187,7 +195,7 @@ impl State {
         }
     }
 
-    /// Returns whether a chore will cancel this child or one of the jobs above it. The child must not start meanwhile.
+    /// Returns whether a chore will cancel this child or one of its ancestors. The child must not start meanwhile.
     pub(super) fn is_about_to_cancel(&self, link: Link) -> bool {
         let has_work = self.jobs.joins.first_chore().is_some() || self.jobs.first_busy().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
@@ -209,7 +217,8 @@ impl State {
                 .is_some_and(|link| self.is_about_to_cancel(link))
     }
 
-    /// Does one entry's share of the chores. It comes before the dispatch, so a parent starts in the commit of its last child's end.
+    /// Works on the due chores, within one entry's budget. This runs before jobs are dispatched, so a parent can start
+    /// in the same commit that ends its last child.
     pub(in crate::apply) fn tend_joins(&mut self, records: usize) {
         let mut left = small_records() / 4 + records as u64;
         while left > 0
@@ -240,13 +249,15 @@ impl State {
                     next,
                     due_ms: self.clock_ms + PAUSE_MS,
                 },
-                // New chores have the time 0, so a long one does not delay the waking of other parents.
+                // Continue after any new chores, which have `due_ms` 0. So a long chore does not delay waking other
+                // parents.
                 None => Chore {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // A change of the same queue can also end the parent, which has begun another chore then.
+            // Updating the children can also end a parent in the same queue, which starts a new chore. Do not overwrite
+            // that chore.
             self.jobs.joins.edit(id, |now| {
                 now.chore = if now.phase == join.phase {
                     Some(chore)
@@ -257,14 +268,16 @@ impl State {
         }
     }
 
-    /// Lets some children of one queue follow their parent. If the queue has no room, fails with the position at which to go on.
+    /// Cancels or retries `children` according to their parent's state. They must belong to one queue. If that queue
+    /// has no room, the error is the position at which to continue.
     fn align(&mut self, id: u64, join: Join, children: &[(u64, Child)]) -> Result<(), u64> {
         let (number, mut open) = (children[0].1.number, Vec::new());
         for &(position, child) in children {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // A join that is open again has missed the retries of its children meanwhile.
+            // Update the child's state in the join. A reopened join has ignored the child's retries while it was
+            // complete.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.note_end(link, card.state());
             }

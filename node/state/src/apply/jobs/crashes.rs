@@ -1,4 +1,5 @@
-//! Hands each job that has died without an answer to one worker, which tells its application.
+//! Offers each job that died by a crash or timeout to one worker, so that the worker can report the death to its
+//! application.
 //!
 //! A worker that fails a job's last attempt reports the failure itself. After a crash or a timeout, no worker knows that the
 //! job has died. So the job's card is marked until a worker has claimed the job and confirmed its report. Reporting may crash
@@ -35,7 +36,7 @@ impl State {
         });
     }
 
-    /// Returns whether a claim at `now_ms` of the replicated clock would get a job.
+    /// Returns whether a worker could claim an unreported crash in `queue` at `now_ms` of the replicated clock.
     pub fn has_due_crash(&self, queue: &str, now_ms: u64) -> bool {
         self.due_crash(queue, now_ms).is_some()
     }

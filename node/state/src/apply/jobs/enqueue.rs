@@ -1,7 +1,9 @@
-//! Admits new jobs, and gives them their cards.
+//! Checks new jobs for duplicate ids and unique names, and creates their cards. `number` identifies the *register* that
+//! holds a queue's cards, and a *slot* is the position of one card.
 //!
-//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is a delayed message
-//! that is never due, until the first job has ended and left its worker. So the delivery engine knows nothing of unique names.
+//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is stored
+//! as a delayed message without a due time. It gets that time when the first job has ended and left its worker. So the
+//! delivery engine knows nothing of unique names.
 
 use std::sync::Arc;
 
@@ -24,10 +26,10 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The effect that the existing jobs with a unique name have on a new job with that name.
+/// What happens to a new job because of existing jobs with the same unique name.
 #[derive(Default)]
 struct Rivals {
-    /// The serial of the job that makes the new one a duplicate.
+    /// If the new job is dropped as a duplicate, the serial of the existing job.
     kept: Option<u64>,
     replaced: Option<(Slot, Card)>,
     /// Whether the new job must wait for the end of an existing job.
@@ -81,7 +83,7 @@ impl State {
             .then_some(PublishOutcome::TooManyDelayed)
     }
 
-    /// Returns the outcome of a job whose id the cluster still remembers.
+    /// Returns the outcome for a repeated enqueue, or `None` if the cluster does not remember the job's id.
     fn first_answer(&self, number: u64, record: &Record, terms: &Terms) -> Option<PublishOutcome> {
         let outcome = match self.repetition(record, self.topics.get(&record.topic)) {
             of_message if terms.is_sole => return of_message,
@@ -109,7 +111,8 @@ impl State {
         Some(PublishOutcome::Job(outcome))
     }
 
-    /// Returns the jobs that have a unique name. The card of a deleted job may not know of its end yet, so this asks the group.
+    /// Returns the open jobs that hold the unique name `name`. Checks each job with the group, because the card of a
+    /// deleted job may not be updated yet.
     pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
         let is_open = move |slot: &Slot| {
             slot.offset()
@@ -123,7 +126,8 @@ impl State {
         let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
         all.retain(|(slot, _)| Some(*slot) != finished);
         all.sort_by_key(|(_, card)| card.is_held());
-        // A cancelled job that is still at its worker will not do the work, so the new job is no duplicate of it.
+        // Ignore a cancelled job that is still at its worker. It will not do the work, so the new job is not a
+        // duplicate.
         let newest = all.last().filter(|(_, card)| card.end.is_none());
         if let Some((slot, card)) = newest.filter(|_| !unique.replaces) {
             return Rivals {
@@ -145,7 +149,7 @@ impl State {
         }
     }
 
-    /// Returns whether a redrive leaves out the job at `offset` because of its unique name.
+    /// Returns whether a redrive skips the dead job at `offset`, because another job now holds its unique name.
     pub fn skips_redrive(&self, queue: &str, offset: u64) -> bool {
         self.jobs
             .number_of(queue)
@@ -165,7 +169,7 @@ impl State {
             .map(|claim| claim.name)
     }
 
-    /// Lets the successor of a unique name become due, if no other job has the name any more.
+    /// Releases the held successor for the unique name `name`, if no other job holds that name any more.
     pub(super) fn pass_name_on(&mut self, number: u64, name: (u64, u64)) {
         let claimants: Vec<_> = self.claimants(number, name).collect();
         if let [(slot, card)] = &claimants[..]
@@ -288,7 +292,8 @@ impl State {
         )
     }
 
-    /// Gives a message that was just stored its card, if its topic is a queue. A delayed message has no `offset`.
+    /// Creates the card for a message that was just stored, if its topic is a queue. `offset` is `None` for a delayed
+    /// message.
     pub(in crate::apply) fn record_job(&mut self, record: &Record, offset: Option<u64>) {
         let Some(number) = self.jobs.number_of(&record.topic) else {
             return;
@@ -304,7 +309,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // The other fields come from the message, because a card made by `adopt_delayed` lacks them.
+            // Copy only these fields from the delayed job's card. Take the rest from the message, because a card made
+            // by `adopt_delayed` lacks them.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -339,7 +345,8 @@ impl State {
             .signals
             .push(Signal::of_id(&record.topic, &record.id));
         Card {
-            // Only a NATS message can have a longer id. No request can name such an id, so the card omits it.
+            // Omit an id longer than `MAX_ID_BYTES`. Only a NATS message can have such an id, and no request can look
+            // it up.
             id: if record.id.len() <= MAX_ID_BYTES {
                 record.id.clone()
             } else {
@@ -371,8 +378,8 @@ impl State {
             .map(|(slot, _)| slot)
     }
 
-    /// Gives a card to the next delayed message after the id `after`, if the message was stored before the queue had a
-    /// register.
+    /// Takes the next delayed message after the id `after`, and creates its card if it has none. A message has no card
+    /// if it was stored before its queue had a register.
     pub(super) fn adopt_delayed(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self

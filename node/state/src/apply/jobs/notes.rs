@@ -1,8 +1,8 @@
 //! Stores the results and errors of jobs.
 //!
-//! A note follows its answer in the same entry, and is stored only if that answer has taken effect. The answer does not depend on
-//! the note, so a job can always end. The same holds for a *released result*: a message to `results.<queue>`, where the
-//! libraries before version 0.3.0 put and expect it.
+//! A note comes directly after the worker's answer in the same entry, and is stored only if that answer has taken
+//! effect. The answer does not depend on the note, so a job can always end. The same rules apply to a *released
+//! result*: a result in the topic `results.<queue>`, which the libraries before version 0.3.0 use instead of a note.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ impl<'a> Answered<'a> {
 }
 
 impl State {
-    /// Applies a note. `answered` describes the record or the finish before it.
+    /// Stores a note if it belongs to `answered`, the accepted answer that precedes it in the entry. Otherwise drops
+    /// the note.
     pub(in crate::apply) fn apply_note(
         &mut self,
         record: &Record,
@@ -72,7 +73,8 @@ impl State {
     /// Stores a note. A card must refer to it.
     pub(super) fn add_note(&mut self, record: &Record) -> PublishOutcome {
         if self.topics.next_offset(NOTES_TOPIC) == 1 {
-            // With this retention each record has a row, so it can be deleted alone.
+            // Create the hidden topic with `retention: done`. Such a topic indexes every record, so notes can be
+            // deleted one by one.
             let mut settings = TopicPolicy::DEFAULT;
             settings.retention = Retention::Done;
             self.topics
@@ -81,7 +83,8 @@ impl State {
         self.store(record)
     }
 
-    /// Stores the result of the job at `offset`, which is done. Returns `None` if the result finds no room.
+    /// Stores `record` as the released result of the done job at `offset`. Returns `None` if a limit leaves no room for
+    /// it.
     pub(in crate::apply) fn store_released_result(
         &mut self,
         queue: &str,
@@ -105,7 +108,8 @@ impl State {
                 end.result = result;
             }
         });
-        // The cluster's retention skips every topic that has settings, even if they are the defaults.
+        // Give the topic default settings, so that the cluster's retention does not delete results. It skips every
+        // topic with settings.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.open(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);
@@ -114,7 +118,7 @@ impl State {
         has_room.then(|| self.store_as(record, true))
     }
 
-    /// Deletes the notes that the current entry has made needless.
+    /// Deletes the notes to which no card refers any more.
     pub(crate) fn delete_unused_notes(&mut self) {
         if !self.jobs.unused_notes.is_empty() {
             let offsets = std::mem::take(&mut self.jobs.unused_notes);

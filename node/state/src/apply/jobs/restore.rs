@@ -1,4 +1,4 @@
-//! Gives the cards of a restored queue their notes and their joins.
+//! Restores the notes and joins of a queue from a backup, and connects them to the queue's cards.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl State {
-    /// The note is left out if its job has become due and expired since its card arrived.
+    /// Stores a restored note and attaches it to its job's card. Drops the note if the job has become due and expired
+    /// since the card was restored.
     pub(in crate::apply) fn restore_note(
         &mut self,
         number: u64,
@@ -34,7 +35,8 @@ impl State {
         }
     }
 
-    /// Lets the successor of a unique name become due, if its predecessor has ended during the restore.
+    /// Releases a job that waits for an earlier job with the same unique name, if that earlier job has ended during the
+    /// restore.
     pub(in crate::apply) fn review_hold(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs
@@ -46,7 +48,8 @@ impl State {
         }
     }
 
-    /// `numbers` translates the numbers of the registers. A child in any other queue has no card here.
+    /// Restores a join. `numbers` maps the backup's register numbers, which identify queues, to the new numbers. A
+    /// child in a queue that is not restored gets `u64::MAX`, which matches no card.
     pub(in crate::apply) fn restore_join(
         &mut self,
         id: u64,
@@ -61,7 +64,8 @@ impl State {
             child.number = translate(child.number);
         }
         self.jobs.joins.insert_whole(id, join, &children);
-        // Its last open children may have been in a queue that is not restored.
+        // Schedule a check whether the parent can wake. The join's last open children may have been in a queue that is
+        // not restored.
         if join.is_listed && !join.is_complete {
             self.jobs.joins.edit(id, Join::conclude);
         }

@@ -122,7 +122,8 @@ impl State {
         )
     }
 
-    /// Ends the delay of a job. A successor still waits for its predecessor.
+    /// Makes a delayed job due now. If an earlier job holds the same unique name, the job still waits for that job's
+    /// end.
     fn make_due(&mut self, number: u64, slot: Slot) -> bool {
         let now = Due::ClockMs(self.clock_ms);
         let card = self.jobs.cards.edit(number, slot, |card| {
@@ -138,7 +139,8 @@ impl State {
         })
     }
 
-    /// Cancels an open job. The result is that of [`Self::ask_group`].
+    /// Cancels an open job. Returns whether the job has changed, or `None` if the group has no room, like
+    /// [`Self::ask_group`].
     pub(super) fn cancel_job(&mut self, origin: Origin, number: u64, slot: Slot) -> Option<bool> {
         let queue = self.jobs.register(number).queue.clone();
         let Some(offset) = slot.offset() else {
@@ -181,7 +183,8 @@ impl State {
         self.delayed.remove(&(topic.clone(), id.into()))
     }
 
-    /// Returns a redrive without the dead jobs whose unique names are taken, or `None` for any other action.
+    /// Returns a copy of the redrive `action` without the jobs whose unique names are now held by other jobs. Returns
+    /// `None` unless `action` redrives jobs of a queue.
     pub(in crate::apply) fn without_taken_names(&self, key: &Key, action: &WorkAction) -> Option<WorkAction> {
         let WorkAction::Settle {
             redrives: true,

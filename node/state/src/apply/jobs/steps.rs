@@ -1,10 +1,12 @@
 //! Stores the steps, waits, signals and progress of jobs.
 //!
-//! A step is a finish that does not end its job. It is an atomic batch under the receipt, so a stale worker cannot write one, and
-//! its messages are stored once. It extends the delivery, or puts the job to sleep. Each request is first planned without any
-//! change, so a refusal leaves nothing behind.
+//! A step is an atomic batch like a finish, but does not end its job. It needs a valid receipt, so a worker that has
+//! lost the job cannot store a step, and the step's messages are stored once. A step extends the job's deadline, or
+//! puts the job to sleep. Each request is checked completely before anything changes, so a refused step is not stored
+//! in part.
 //!
-//! A wait and its signal are one step, whichever comes first. So no signal can fall between the check and the sleep.
+//! A wait and its signal share one step on the card, whichever arrives first. So a job cannot miss a signal that
+//! arrives just before it goes to sleep.
 
 use wiber_protocol::{
     job::{
@@ -27,7 +29,7 @@ use crate::{
 /// What a request will do.
 #[derive(Default)]
 pub(super) struct Plan<'a> {
-    /// The step's new stage. It is `None` if the step has its outcome already, and for a report of progress.
+    /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
     pub stage: Option<Stage>,
     pub ends: bool,
     pub sleeps_until_ms: Option<u64>,
@@ -35,7 +37,8 @@ pub(super) struct Plan<'a> {
     pub messages: &'a [Record],
 }
 
-/// Hashes what a later run must repeat of a child, and a repeat of a signal. Ids and trace headers may differ from run to run.
+/// Hashes the topic, key, job name and body of a child or a signal, to recognize it when it is sent again. Ids and
+/// trace headers are left out, because they may differ from run to run.
 pub fn fingerprint(topic: &str, key: Option<&str>, headers: &[(String, String)], body: &[u8]) -> u32 {
     let name = headers.iter().find(|(header, _)| header == HEADER_JOB_NAME);
     let mut hasher = blake3::Hasher::new();
@@ -193,7 +196,7 @@ impl State {
         let plan = match op.action {
             StepAction::Wait { timeout_ms } => self.plan_wait(old, timeout_ms),
             StepAction::Join(piece) => {
-                // No two records have the same place in the log, so no id of a join is ever used again.
+                // A new join's id is the position of this record in the log, so ids are never reused.
                 let id = old
                     .and_then(|step| step.join())
                     .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
@@ -236,7 +239,8 @@ impl State {
         )
     }
 
-    /// Adds or changes a step. If `record` has a value, stores it as the step's note and returns that outcome.
+    /// Adds or updates a step on the card. If `record` carries a value, stores it as a note and returns the outcome of
+    /// storing it.
     fn store_step(
         &mut self,
         (number, slot): (u64, Slot),
@@ -249,7 +253,8 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            // The date can go back, but `reopen_joins` tells from these times which join has followed another.
+            // Never use a time before the end of an earlier step. Cluster time can go backwards, but `reopen_joins`
+            // orders the joins by these times.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = Step {
@@ -321,7 +326,8 @@ impl State {
             }
             Some(Stage::TimedOut) => return Err(StepRefusal::TimedOut),
             _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
-            // This includes a wait whose deadline has passed. Its timeout is decided only when the handler is back.
+            // Accept the signal even if the wait's deadline has passed. A wait times out only when the handler runs
+            // again.
             Some(_) => Plan::end(Stage::Signalled { print }),
             None if card.steps.len() - card.begun_steps() >= MAX_EARLY_SIGNALS => {
                 return Err(StepRefusal::TooManySignals);
@@ -334,7 +340,7 @@ impl State {
         self.check_room(&card, old, record)?;
         let stored = self.store_step((number, slot), (&op.name, 0), &plan, record);
         if status == JobStatus::Dead && card.end.is_none() {
-            // The job died before it had a card, so its new card does not know that yet.
+            // `store_step` has just created a card for a job that died without one. Mark the new card as dead.
             let letter = self.letter_of(self.jobs.register(number), slot.number(), None);
             self.set_end(number, slot, JobState::Dead, |card| card.letter = letter);
         }

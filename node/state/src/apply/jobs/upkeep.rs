@@ -1,7 +1,8 @@
-//! Removes ended jobs, and updates the cards after events that groups do not report job by job: deletions and moves.
+//! Removes ended jobs, and corrects the cards after records were deleted or a group was moved. Groups do not report
+//! these events job by job. `number` identifies the *register* that holds a queue's cards.
 //!
-//! Both happen in *visits* to a page of cards, and an entry makes only a few visits. Readers do not wait for them, because they
-//! derive the same state from the group and the topic (`read/jobs.rs`).
+//! The work is done in *visits*, each to one page of up to 32 cards. An entry makes only a few visits. Readers need not
+//! wait for a visit, because they derive a job's true state from the group and the topic (`read/jobs.rs`).
 //!
 //! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and `keep_result`
 //! has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed early. So ended jobs
@@ -18,28 +19,28 @@ use crate::{
     topic::{Keys, Purge, Work},
 };
 
-/// Jobs are removed at multiples of this time, so that they share log entries.
+/// Removal times are rounded up to multiples of this time, so that one log entry removes many jobs.
 const ROUNDING_MS: u64 = 1_000;
-/// The shortest pause before the next look at a job whose data another group still needs.
+/// Minimum time between two checks of an ended job whose data another group still needs.
 const SHORTEST_PAUSE_MS: u64 = 60_000;
-/// Even a full disk keeps an ended job this long, so that whoever waits for it gets the result.
+/// An ended job is kept this long even on a full disk, so that a waiting client can read the result.
 const GRACE_MS: u64 = 10_000;
 
 /// Why a page is visited.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Visit {
     Due,
-    /// The jobs that ended up to this time may go early.
+    /// Jobs that ended at or before this time may be removed early.
     Early(u64),
     /// Records were deleted, or the group or the settings have changed.
     Review,
-    /// Like `Review`, and nothing may stay of deleted jobs.
+    /// Like `Review`, but also removes the cards of cancelled and lost jobs at once if their data is deleted.
     Erasure,
 }
 
 impl State {
-    /// Does one entry's share of the upkeep. The share grows with the entry's number of records, so that removal keeps up
-    /// with any rate of jobs.
+    /// Removes and corrects cards, within one entry's budget. The budget grows with the entry's number of `records`, so
+    /// that removal keeps up with any rate of jobs.
     pub(in crate::apply) fn tend_jobs(&mut self, records: usize) {
         let mut work = Work(work_per_entry().0 + 4 * Work::REMOVAL * records as u64);
         while work.0 > 0 {
@@ -68,7 +69,7 @@ impl State {
         times.into_iter().flatten().min()
     }
 
-    /// Returns when the oldest ended job or released result has ended.
+    /// Returns the earliest end time among the removable jobs and the results in `results.<queue>` topics.
     fn first_end_ms(&self) -> Option<u64> {
         let of_cards = self.jobs.cards.by_finish().next().map(|(ms, _)| ms);
         of_cards
@@ -87,8 +88,8 @@ impl State {
             .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + GRACE_MS <= clock_ms)
     }
 
-    /// Allows the early removal of the jobs that ended in the first half of the time since the oldest end. The leader repeats
-    /// this while a disk stays nearly full.
+    /// Frees disk space by removing ended jobs early. The cutoff is halfway between the oldest job's end and now. The
+    /// leader repeats this while a disk stays nearly full.
     pub(crate) fn hurry_jobs(&mut self) {
         if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
             self.jobs.hurry_ms = first_ms.midpoint(self.clock_ms).min(self.clock_ms - GRACE_MS) + 1;
@@ -120,7 +121,8 @@ impl State {
         }
     }
 
-    /// Does the next step of a register's work.
+    /// Does one step of a register's cleanup: creates a card for a delayed job, reviews a page, or updates a card whose
+    /// dead letter is deleted.
     fn tend_register(&mut self, number: u64, work: &mut Work) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
@@ -151,7 +153,7 @@ impl State {
         }
     }
 
-    /// Makes later entries compare all cards of a queue with its group and its settings.
+    /// Schedules a review of all cards of `queue`. Later entries check each card against the group and the settings.
     pub(in crate::apply) fn review_jobs(&mut self, queue: &str) {
         if let Some(number) = self.jobs.number_of(queue) {
             self.jobs.edit(number, |register| register.review(0..u64::MAX));
@@ -159,7 +161,7 @@ impl State {
         }
     }
 
-    /// Follows the deletion of a topic's records: those at `offsets`, and all below its start.
+    /// Updates the cards after the topic `name` has deleted the records at `offsets` and all records below its start.
     pub(crate) fn follow_deleted_jobs(&mut self, name: &str, offsets: &[u64]) {
         self.follow_jobs();
         let start = self.topics.log_start_offset(name);
@@ -203,7 +205,8 @@ impl State {
         }
     }
 
-    /// Follows the cluster's retention, which does not name the topics that it has changed.
+    /// Updates the cards after the cluster's retention has run. Checks every queue, because retention does not report
+    /// which topics it changed.
     pub(crate) fn follow_retention_of_jobs(&mut self) {
         for number in self.jobs.open_numbers() {
             let register = self.jobs.register(number);
@@ -213,7 +216,8 @@ impl State {
         }
     }
 
-    /// Removes the done jobs that a purge selects, also those whose data has gone. Returns false if `work` is used up first.
+    /// Removes the cards of the done jobs that `purge` selects, even if their data is already deleted. Returns false if
+    /// the budget `work` runs out.
     pub(in crate::apply) fn purge_done_jobs(&mut self, queue: &str, purge: &Purge, work: &mut Work) -> bool {
         let Some(number) = self.jobs.number_of(queue).filter(|_| purge.keep == 0) else {
             return true;
@@ -239,7 +243,8 @@ impl State {
         true
     }
 
-    /// Removes the done jobs among `offsets`, if a request has just deleted their records. NATS clients can do that by wildcards.
+    /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. This covers a
+    /// NATS client's purge with a wildcard.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
         // Skip topics with `keep_per_key`. A job displaced by a newer record of its key also counts as cancelled, but must
         // keep its result.
@@ -267,7 +272,7 @@ impl State {
         }
     }
 
-    /// Goes on with an erasure for a few milliseconds.
+    /// Continues the erasure of deleted jobs' data from the cards, for a few milliseconds.
     pub(crate) fn erase_jobs_on(&mut self) {
         let mut work = work_per_entry();
         while work.0 > 0
@@ -297,7 +302,7 @@ impl State {
         self.visit_one(number, slot, self.jobs.cards.get(number, slot), Visit::Review);
     }
 
-    /// Keeps the card of a child for its parent, or lets it go by its own times.
+    /// Sets whether a child's card is kept for its parent. If `is_kept` is false, the card expires like any other.
     pub(super) fn keep_child(&mut self, number: u64, slot: Slot, is_kept: bool) {
         let card = self.jobs.cards.edit(number, slot, |card| {
             card.parent = card.parent.map(|link| Link { is_kept, ..link });
@@ -326,13 +331,15 @@ impl State {
             self.jobs.discard(number, slot);
             return None;
         }
-        // A job that a moved group will run again must keep its card.
+        // Correct the card before deciding on its removal. If the group was moved back, the job will run again and
+        // needs its card.
         if matches!(visit, Visit::Review | Visit::Erasure) || register.unreviewed.is_some() {
             self.correct(number, slot, &card);
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        // Remove slightly more jobs than a large limit requires, so that not every further end causes a visit.
+        // Remove jobs down to slightly below `max_ended_jobs`. At exactly the limit, every further ended job would
+        // cause a visit.
         let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, Visit::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
@@ -361,8 +368,8 @@ impl State {
         Some(self.times_of(number, slot, &card))
     }
 
-    /// Gives a card the state that its group and its topic imply. If the job's data is deleted, also deletes its errors
-    /// and steps, because they may quote the data.
+    /// Sets a card to the state that the job has according to the group and the topic. If the job's data is deleted,
+    /// also deletes its errors and steps, because they may quote the data.
     fn correct(&mut self, number: u64, slot: Slot, card: &Card) {
         let Some(offset) = slot.offset() else { return };
         let status = self.standing(number, slot, Some(card), self.clock_ms);
@@ -405,13 +412,13 @@ impl State {
         }
     }
 
-    /// Returns `None` if the topic does not delete done jobs.
+    /// Returns the queue's `keep_done`, or `None` if its topic does not delete done jobs.
     fn keep_done_ms(&self, number: u64) -> Option<u64> {
         let topic = self.topics.get(&self.jobs.register(number).queue)?;
         topic.deletes_done().then_some(topic.bounds().keep_done_ms)
     }
 
-    /// Returns when a card needs its next visit. That is always in the future.
+    /// Returns when the job ended, and when its card needs the next visit. That visit is always in the future.
     pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> Times {
         let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
             return Times::default();
@@ -437,7 +444,8 @@ impl State {
         }
     }
 
-    /// Returns the register of the job whose data or dead letter is at `offset` of a topic, and the replicated clock at its end.
+    /// Finds the ended job whose data or dead letter is at `offset` of the topic `name`. Returns `(register number, end
+    /// time by the replicated clock)`.
     pub(in crate::apply) fn end_of_record(&self, name: &Arc<str>, offset: u64) -> Option<(u64, u64)> {
         let (number, slot) = if let Some(number) = self.jobs.number_of(name) {
             (number, Slot::Offset(offset))

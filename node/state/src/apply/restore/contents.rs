@@ -1,4 +1,4 @@
-//! Fills the topics of a restore with their records, and then gives them their groups.
+//! Restores the contents of topics from a backup: first the records, and then the groups.
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -77,7 +77,8 @@ impl State {
         Ok(())
     }
 
-    /// Makes `last` the newest offset of a topic. If that needs another entry or index segment, a retry succeeds.
+    /// Skips offsets, so that the topic's next record gets `last + 1`. Fails with `TopicBusy` if the skip needs a new
+    /// entry or index segment. A retry then succeeds.
     fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> Decided {
         let topic = self.topics.existing(name).ok_or(UNFIT)?;
         require((topic.high_watermark..=MAX_SEQUENCE).contains(&last), UNFIT)?;
@@ -98,7 +99,7 @@ impl State {
 
     pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> Decided<PublishOutcome> {
         let extras = record.extras();
-        // Other clients may have used the room since the restore began.
+        // Check the limit again, because other clients may have stored records since the restore began.
         let has_room = self.topics.totals().limited_records <= self.cluster_limits().tracked_records;
         require(has_room || !extras.is_tracked(), PublishOutcome::TooManyTracked)?;
         self.skip_offsets(&record.topic, message.offset.wrapping_sub(1))?;
@@ -113,7 +114,8 @@ impl State {
             downtime_ms: 0,
             is_unsure: false,
             is_out_of_work: false,
-            // The backup has only the records that no other has displaced.
+            // Skip deleting the key's older records. The backup already lacks every record that a newer one has
+            // displaced.
             sweeps_key: true,
             is_light: message.is_light,
             age_ms: 0,
@@ -127,7 +129,8 @@ impl State {
         Ok(self.append(record, |topic| topic.add(&row, arrival)))
     }
 
-    /// Gives a record the next offset. `add` returns whether it is the topic's first record in this entry.
+    /// Gives `record` the topic's next offset by calling `add`. `add` returns whether the record is the topic's first
+    /// in this entry.
     pub(super) fn append(&mut self, record: &Record, add: impl FnOnce(&mut Topic) -> bool) -> PublishOutcome {
         let (is_first, offset) = self
             .topics
@@ -224,7 +227,8 @@ impl State {
         sum
     }
 
-    /// Refuses a restore that cannot fit, before it deletes the `old` topics of its names.
+    /// Refuses a restore that would exceed the cluster's limits, before anything is deleted. `new` is what the restore
+    /// needs, and `old` is what the replaced topics will free.
     pub(super) fn require_limits(&self, new: Needs, old: Needs) -> Decided {
         let (limits, tracked) = (self.cluster_limits(), self.topics.totals().limited_records);
         let fits = |needed: u64, others: u64, most: u64| needed <= most.saturating_sub(others);

@@ -25,7 +25,8 @@ impl Consumer {
         }
     }
 
-    /// Fails unless the receipt is current.
+    /// Checks that `receipt` belongs to the latest delivery of an open job. Otherwise returns why the receipt has
+    /// expired.
     pub fn check(&self, receipt: Receipt) -> Result<(), Expiry> {
         if receipt.consumer != self.receipt_id() {
             return Err(Expiry::Remade);
@@ -39,7 +40,8 @@ impl Consumer {
         }
     }
 
-    /// Applies the verdict of a current receipt. Returns whether the record is done.
+    /// Applies a worker's answer to the job at `offset`. The caller has checked the receipt. Returns whether the job
+    /// has ended.
     pub(crate) fn apply_verdict(&mut self, offset: u64, verdict: &Verdict, context: &Context<'_>) -> bool {
         let attempts = self.attempts(offset);
         let (ack, error) = match verdict {
@@ -76,12 +78,12 @@ impl Consumer {
         }
     }
 
-    /// Adds the worker's error to the step of the answer that was just applied.
+    /// Adds the worker's error text to the nack or rejection that was just recorded in the job's history.
     pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
         (self.observers.history).add_error(offset, error, context.log_index, self.era.limits_errors());
     }
 
-    /// Applies an answer by offset. Returns whether the job was open and has ended now.
+    /// Applies `ack` to the job at `offset`, without checking a receipt. Returns whether this answer has ended the job.
     pub(crate) fn acknowledge(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
         if self.kind == Kind::Nats {
             self.acknowledge_as_nats(offset, ack, context)
@@ -99,7 +101,7 @@ impl Consumer {
             Ack::Done => Transition::Acknowledged,
             Ack::Terminate if has_dead_letters => Transition::Rejected { due_ms: now_ms },
             Ack::Terminate => Transition::Terminated,
-            // The dead letter does not wait for the backoff.
+            // The job has no attempt left, so skip the backoff and make its dead letter due at once.
             Ack::Retry(_) if has_dead_letters && self.pending().is_exhausted(job) => {
                 Transition::Nacked { due_ms: now_ms }
             }
@@ -108,7 +110,8 @@ impl Consumer {
             },
             Ack::InProgress => {
                 let due_ms = self.timeout_ms(job.attempts, now_ms);
-                // An extension that was overtaken by the nack must not change its delay.
+                // If a holder has the job, extend the holder's deadlines. Do the same for an extension that arrives
+                // after the job's nack, so that the nack's delay stays unchanged.
                 if job.place == Place::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
                     let (holder, delivery) = (job.holder, job.delivery);
                     self.holders.note_answer(holder, delivery, due_ms);
@@ -129,7 +132,7 @@ impl Consumer {
         };
         let due_ms = context.now_ms.saturating_add(delay_ms);
         self.pass(offset, Transition::Deferred { due_ms }, context);
-        // Without lanes, the whole consumer is the job's lane.
+        // Without lanes, a request to defer the job's lane defers the whole consumer.
         let is_done =
             scope == DeferScope::Job || (scope == DeferScope::Lane && self.backlog.defer_lane(lane, due_ms));
         if !is_done {
@@ -137,7 +140,7 @@ impl Consumer {
         }
     }
 
-    /// Returns whether the record at `offset` was delivered or left out for good.
+    /// Returns whether the consumer has delivered the record at `offset`, or has skipped it permanently.
     pub(crate) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
         self.attempts(offset) > 0
             || (offset <= self.progress.delivered.1 && !self.backlog.is_passed(offset, source))

@@ -1,6 +1,6 @@
 //! Chooses the jobs that a consumer delivers next. Members, pulls and NATS consumers all ask [`Consumer::choose`].
 //!
-//! A job comes by one of three ways, and a pause or a deferral stops them all:
+//! Jobs are chosen in one of three ways. A paused or deferred consumer chooses none.
 //!
 //! - Without lanes, limits and priorities, one [`Plan`] has all jobs: the due retries, and then those of the backlog.
 //! - With them, the lanes pick one job at a time, because each delivery changes whose turn it is.
@@ -24,7 +24,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A plan for a request takes no further message once its messages have this size.
+/// The size limit for one request: a plan stops adding messages once they total this many bytes.
 const PLAN_BYTES: u64 = 2 << 20;
 
 /// One dispatch makes at most this many deliveries from lanes.
@@ -39,7 +39,7 @@ pub(crate) enum Takes {
     Isolated,
 }
 
-/// What a choice or a plan may contain.
+/// The limits on the jobs that one call of `choose` or `plan` may select.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     pub count: u64,
@@ -47,7 +47,7 @@ pub struct Wanted {
     pub skip_to: u64,
     pub(crate) max_bytes: u64,
     pub(crate) takes: Takes,
-    /// Whether costly filters shorten the search of a NATS consumer.
+    /// Whether a NATS consumer visits fewer records per search if its filters are expensive to match.
     pub(crate) weighs_filters: bool,
 }
 
@@ -63,18 +63,20 @@ impl Wanted {
     }
 }
 
-/// What a choice has found besides its jobs.
+/// The result of `Consumer::choose`. The jobs themselves go to its callback.
 #[derive(Default)]
 pub(crate) struct Chosen {
-    /// Whether another choice could find more at once.
+    /// Whether calling `choose` again right away could find more jobs.
     pub has_more: bool,
-    /// The offset and the attempts of each job that has ended after its last attempt, in an era without dead letters.
+    /// `(offset, attempts)` of each job that has used up its attempts. Used only in log format 2, which has no dead
+    /// letters here.
     pub exhausted: Vec<(u64, u64)>,
 }
 
 enum Next {
     Job(u64, LaneId),
-    /// A job may start after more steps, or without lanes.
+    /// The caller must choose again, for example because the work budget has run out or the lanes are about to be
+    /// removed.
     Unfinished,
     Nothing,
 }
@@ -107,7 +109,8 @@ impl Consumer {
         }
     }
 
-    /// Returns what [`Self::choose`] would do at the time `now_ms`, apart from isolated jobs. With lanes, it is a forecast.
+    /// Returns what [`Self::choose`] would do at `now_ms`, ignoring isolated jobs. With lanes, the result is only an
+    /// estimate.
     pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: Room) -> Plan {
         let (pending, mut plan) = (self.pending(), self.backlog.empty_plan(wanted.skip_to, source));
         if self.is_halted(now_ms) {
@@ -187,8 +190,8 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // The delivery of a message that was returned late for an earlier consumer may have moved the search too far.
-            // Move it back.
+            // Move the search back to the planned offset, because a delivery above may have moved it too far. That
+            // happens if a node has returned an unsent message that belonged to an earlier consumer of the same name.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
@@ -198,7 +201,7 @@ impl Consumer {
         }
     }
 
-    /// Tells the members of the jobs that a plan gives up or passes because the topic now begins at `start`.
+    /// Tells the members which jobs were deleted before they could be delivered. `start` is the topic's first offset.
     fn tell_deleted(&mut self, plan: &Plan, start: u64) {
         let next = self.backlog.next();
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
@@ -208,7 +211,7 @@ impl Consumer {
         }
     }
 
-    /// Returns whether another choice could find more.
+    /// Implements `choose` for a consumer with lanes. Returns whether another call could find more jobs.
     fn choose_by_lanes(
         &mut self,
         wanted: Wanted,
@@ -272,7 +275,8 @@ impl Consumer {
         Next::Nothing
     }
 
-    /// Moves the due retries into their lanes, and ends the waits that are over. Returns whether a job may be chosen now.
+    /// Moves the due retries into their lanes, and reopens the lanes whose deferral or rate wait has ended. Returns
+    /// whether a job may be chosen now.
     fn tend_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
         if !self.backlog.ask_for_job() {
             return false;
@@ -288,7 +292,7 @@ impl Consumer {
         self.backlog.release_lanes(context.now_ms, steps)
     }
 
-    /// Returns the first due job that must go alone, if the limits let it start.
+    /// Returns the offset of the first isolated job that is due, if the limits let it start.
     fn next_isolated(&mut self, context: &Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         loop {
@@ -315,7 +319,7 @@ impl Consumer {
         }
     }
 
-    /// Returns how many jobs the limits of the whole consumer let start.
+    /// Returns how many more jobs may start now under the consumer's `max_running` and `rate`.
     pub(crate) fn allowance(&self, now_ms: u64) -> u64 {
         self.backlog.allowance(self.pending(), now_ms)
     }
@@ -330,7 +334,7 @@ impl Consumer {
             || self.deferred_until_ms(now_ms).is_some()
     }
 
-    /// Returns until when a `defer` holds back the whole consumer, if that is later than `now_ms`.
+    /// Returns when the deferral of the whole consumer ends, or `None` if the consumer is not deferred at `now_ms`.
     pub fn deferred_until_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.pace.deferred_until_ms).filter(|until_ms| *until_ms > now_ms)
     }
@@ -346,7 +350,8 @@ impl Consumer {
         Some(self.deferred_until_ms(due_ms).unwrap_or(due_ms))
     }
 
-    /// Returns when the passing of time can next let a job be delivered.
+    /// Returns the next time at which a job may become deliverable without any request, for example at the end of a
+    /// backoff.
     pub fn chance_ms(&self, now_ms: u64) -> Option<u64> {
         if self.backlog.has_lanes() {
             // Ignore the jobs that are already due: they wait for a limit, not for a time.

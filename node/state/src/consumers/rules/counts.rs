@@ -1,4 +1,4 @@
-//! Keeps the ledger of a consumer in step with its other parts, and tells the topics which records it no longer needs.
+//! Keeps a consumer's ledger up to date, and reports which records the consumer no longer needs.
 
 use wiber_protocol::{
     jobs::{JobCounts, JobState},
@@ -21,31 +21,32 @@ use crate::{
     },
 };
 
-/// The history gets this many of the jobs that one change cancels or loses.
+/// Maximum number of cancelled or lost jobs that one change adds to the history.
 const REMEMBERED_ENDS: usize = 1_024;
 
-/// What a consumer no longer needs.
+/// The kinds of records that a consumer reports as no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     /// Jobs that are done or dead.
     Jobs,
     Cancelled,
-    /// Messages that were sent without a wait for acknowledgements. That does not end them as jobs.
+    /// Messages that were sent and need no acknowledgement. Sending does not mark their records as ended for
+    /// `retention: done`.
     Sent,
-    /// Records of its dead-letter topic.
+    /// Dead letters that were redriven or dropped. The offsets refer to the consumer's dead-letter topic.
     Letters,
-    /// Any records: the consumer is deleted or moved, or has another filter.
+    /// Any record may have become unneeded, because the consumer was deleted or moved, or its filter has changed.
     Interest,
 }
 
 impl Consumer {
-    /// Begins the ledger of a consumer that is new, or whose era has just begun to count jobs.
+    /// Creates the ledger of a new consumer, or of an existing consumer at the switch to log format 4.
     pub(crate) fn open_ledger(&mut self, key: &Key, topics: &Topics) {
         if !self.era.counts_jobs() || self.ledger.is_some() {
             return;
         }
         let source = self.source(key, topics);
-        // An older consumer has not counted the passed records of its keys.
+        // Count the records that wait for locked keys. Consumers from before log format 4 lack these counts.
         self.backlog.count_all_passed(source);
         let reached = self
             .progress
@@ -73,7 +74,7 @@ impl Consumer {
         self.backlog.flush_lanes();
     }
 
-    /// Begins the counters again, after the consumer was moved or has got another filter.
+    /// Resets the counters after the consumer was moved or its filter has changed.
     pub(super) fn restart_counts(&mut self, source: Source<'_>) {
         self.backlog.take_found();
         self.observers.dismissal.restart();
@@ -105,7 +106,8 @@ impl Consumer {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }
 
-    /// Ends a change of the consumer. Tells `report` what the topics must know of it.
+    /// Completes a change of the consumer, and passes the ended jobs on to the cards and the history. Calls `report`
+    /// for the records that the consumer no longer needs.
     pub(crate) fn close_change(&mut self, context: &Context<'_>, mut report: impl FnMut(Ended, u64)) {
         self.end_unheld(context);
         let (source, Some(ledger)) = (context.source, &mut self.ledger) else {
@@ -187,8 +189,8 @@ impl Consumer {
         counts
     }
 
-    /// Counts the deliveries without a holder that have timed out. Their jobs are still stored as running until the next
-    /// delivery.
+    /// Counts the running jobs that have no holder and are past their deadlines. Such a job stays marked as running
+    /// until its next delivery.
     fn timed_out(&self, now_ms: u64) -> u64 {
         const MOST_VISITS: usize = 65_536;
         if self.pending().tally().of(JobState::Running) == self.pending().tally().held {

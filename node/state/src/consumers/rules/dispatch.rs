@@ -23,13 +23,16 @@ use crate::consumers::{
 /// If the only worker of a group is silent, it still gets its full number of jobs for this many timeouts, because it may be
 /// collecting a batch before it answers.
 const BATCH_TIMEOUTS: u64 = 3;
-/// A sole silent member counts as hung once its silence has lasted long enough to use up all attempts of this many records.
+/// If a group's only member stays silent, it eventually counts as hung. The threshold is the time in which timeouts
+/// would use up all attempts of this many records, one after another.
 const RECORDS_TO_HANG: u64 = 4;
-/// One dispatch sets about this many jobs aside, and leaves the rest to the next entry.
+/// A job with steps is *set aside* if no worker that supports steps has room. One dispatch sets aside about this many
+/// jobs, and the next entry continues.
 const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
-    /// Makes the group dispatch at the end of the entry, if a member could get something.
+    /// Schedules a dispatch for the end of the current entry. A group without members dispatches at its next deadline
+    /// instead.
     pub(crate) fn schedule_dispatch(&mut self, now_ms: u64) {
         self.pace.wake_ms = if self.holders.member_count() > 0 {
             Some(self.pace.wake_ms.unwrap_or(now_ms).min(now_ms))
@@ -50,7 +53,8 @@ impl Consumer {
             .note_member(date_ms.cast_signed(), Event::Joined, number, address, &[]);
     }
 
-    /// Acts on the deadlines, and gives the members what they can take. Returns the number of visited records.
+    /// Handles the expired deadlines, and delivers jobs to the members that have room. Returns the number of visited
+    /// records.
     pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
         let before = (self.progress.delivered.0, self.backlog.next());
         let woken = self.wake_due(context);
@@ -65,7 +69,8 @@ impl Consumer {
             + (self.backlog.next() - before.1).min(plan_steps() as u64)
     }
 
-    /// Serves the isolated jobs, then the members that answer, and then the silent ones. Returns when to do so again.
+    /// Delivers the isolated jobs first. Then serves the responsive members, and finally the silent members. Returns
+    /// the time of the next dispatch.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         let pulled_until_ms = self.pulled_until_ms(now_ms);
@@ -92,14 +97,16 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // Nothing is left that a silent member could answer.
+        // No job is left to answer, so a silent member has no way to end its silence. Treat all members as responsive
+        // again.
         if self.pending().len() == self.pending().parked().len() {
             self.holders.end_all_silence();
         }
         earliest([again_ms, self.later_ms(now_ms)])
     }
 
-    /// A worker that pulls counts as present for two timeouts. Returns their end, if that is after `now_ms`.
+    /// A worker counts as present for two acknowledgement timeouts after its pull. Returns the end of that period, or
+    /// `None` if the period is over.
     pub(crate) fn pulled_until_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.active_ms + 2 * self.timeout_ms(1, 0))
             .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
@@ -124,8 +131,9 @@ impl Consumer {
         }
     }
 
-    /// If all members hang, returns when they get their next redelivery. The pause saves the jobs' attempts. Redeliveries
-    /// never stop entirely, because a worker may fail a record by ignoring it. Without `max_deliveries`, there is no pause.
+    /// Pauses redeliveries while all members hang, so that the jobs do not use up their attempts. Returns the end of
+    /// the pause. Redeliveries never stop entirely, because a worker may fail a record by ignoring it. Without
+    /// `max_deliveries`, there is no pause.
     fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
         let since_ms = self
             .members()
@@ -136,7 +144,7 @@ impl Consumer {
         (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 
-    /// Gives up to `max` jobs to a new holder, and returns their number.
+    /// Creates a holder for a pull, and delivers up to `max` jobs to it. Returns how many jobs were delivered.
     pub(crate) fn pull(
         &mut self,
         token: u64,
@@ -168,7 +176,8 @@ impl Consumer {
         count
     }
 
-    /// Gives isolated jobs to idle members. If some are left, returns a member that must become idle for them.
+    /// Gives isolated jobs to idle members. If a job finds no idle member, returns the number of a member that must get
+    /// no further jobs until it is idle.
     fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
         let wanted = Wanted {
             takes: Takes::Isolated,
@@ -177,7 +186,8 @@ impl Consumer {
         let mut emptying = None;
         self.choose(wanted, context, |group, offset, lane, context| {
             let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(has_other_worker && of.is_silent());
-            // A member that has an isolated job is the next to become idle, so the others can go on.
+            // Choose the member with the fewest jobs. In a tie, prefer a member that already has an isolated job: it
+            // takes no other jobs anyway, so the other members can keep working.
             let has_steps = group.has_steps(offset);
             let fit = group
                 .holders
@@ -199,8 +209,8 @@ impl Consumer {
         emptying
     }
 
-    /// Gives jobs to the `free` holders in turn. Returns whether they could get more at once. A member reads its jobs page by page, so only a
-    /// pull needs `max_bytes`.
+    /// Gives jobs to the holders in `free`, round-robin. Returns whether another call could deliver more right away.
+    /// Only a pull needs `max_bytes`, because a member reads its jobs page by page.
     fn hand_out(
         &mut self,
         mut free: Takers,
@@ -214,7 +224,8 @@ impl Consumer {
         if recalls {
             self.recall(context);
         }
-        // A job that is set aside leaves its place free, so choose again.
+        // A job is set aside if no worker that supports its steps has room. That leaves capacity unused, so choose
+        // again.
         let mut set_aside = 0;
         while set_aside < MOST_SET_ASIDE {
             let (wanted, before) = (

@@ -1,8 +1,9 @@
 //! Dead letters: when a record needs one, and how it is redriven or dropped.
 //!
-//! The state has no bodies, so the leader reads an exhausted record and publishes its copy. That one record stores the dead
-//! letter and finishes the original. A redrive deletes nothing: it marks the dead letter, and makes the original's offset
-//! pending again. If the original is deleted, the dead letter stands in for it.
+//! The state has no message bodies, so the leader reads an exhausted record and publishes a copy. Applying that copy
+//! both stores the dead letter and ends the original job. A redrive deletes nothing: it *marks* the dead letter as
+//! handled, and makes the original's offset pending again. If the original is deleted, the dead letter is delivered
+//! instead.
 
 use std::sync::Arc;
 
@@ -62,7 +63,7 @@ impl Consumer {
         })
     }
 
-    /// Notes that the job at `offset` has its dead letter, which is the newest record of `dead`.
+    /// Makes the job at `offset` dead. Its dead letter must be the newest record of the topic `dead`.
     pub(crate) fn note_dead_letter(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
         self.follow_dead_topic(dead);
         if let Some(ledger) = &mut self.ledger {
@@ -73,7 +74,8 @@ impl Consumer {
         self.pass(offset, Transition::Dead { letter, parks }, context);
     }
 
-    /// Forgets the offsets of an earlier dead-letter topic, and the marks of deleted dead letters.
+    /// Removes the marks of deleted dead letters. If the topic `dead` was created anew, also clears all stored offsets
+    /// into it.
     fn follow_dead_topic(&mut self, dead: &Topic) {
         if self.marks.follow(dead) {
             self.forget_copies();
@@ -83,7 +85,8 @@ impl Consumer {
         }
     }
 
-    /// Marks the dead letters that have no mark yet, and with `redrives` makes their jobs pending.
+    /// Redrives `letters`, or drops them if `redrives` is false. Skips the letters that were already redriven or
+    /// dropped.
     pub(crate) fn settle(
         &mut self,
         letters: &[Letter],
@@ -97,7 +100,8 @@ impl Consumer {
         if self.marks.is_full() {
             return WorkOutcome::TooManyMarks;
         }
-        // The topic may have begun at offset 1 again since the node checked the letters.
+        // Skip the letters whose original offset is beyond the topic's end. The topic may have been deleted and
+        // restarted at offset 1 since the node checked the request.
         let is_checked = redrives && self.era.knows_own_letters();
         let end = if is_checked {
             context.source.topic.high_watermark
@@ -128,7 +132,8 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
-    /// Returns whether the letter was open, or `None` if the consumer has no room for its job.
+    /// Redrives or drops one dead letter. Returns `Some(false)` if there was nothing to do, and `None` if the consumer
+    /// has too many pending jobs for a redrive.
     fn settle_letter(
         &mut self,
         Letter { dead_offset, offset }: Letter,
@@ -185,7 +190,8 @@ impl Consumer {
             && !self.pending().contains_key(&offset)
     }
 
-    /// Marks the dead letters of the jobs that run again because the group is moved to `next`, so that no job has two states.
+    /// Marks the dead letters of the jobs that a seek to `next` will run again. Otherwise these jobs would count as
+    /// both dead and waiting.
     pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
         let Some(ledger) = &mut self.ledger else { return };
         let letters = ledger

@@ -1,4 +1,4 @@
-//! The rules that only NATS consumers have, where they do as `nats-server` does.
+//! The rules that apply only to NATS consumers. They copy the behaviour of `nats-server`.
 //!
 //! A NATS consumer delivers when a node asks, and has no holders. Depending on its policy, it needs no acknowledgements, or
 //! one acknowledgement covers all earlier messages. It can give up a message without a dead letter, follows deletions at
@@ -32,7 +32,7 @@ pub enum AdvisoryKind {
     MaxDeliveries,
     Terminated,
     Naked,
-    /// A sampled acknowledgement, which came after this many milliseconds.
+    /// An acknowledgement that was sampled for an advisory. The value is how long the client took, in milliseconds.
     Acknowledged(u64),
 }
 
@@ -43,7 +43,8 @@ pub struct Delivery {
     pub grants: Vec<Grant>,
     /// See [`Consumer::receipt_id`].
     pub receipt_id: u64,
-    /// Whether the stream keeps the messages until the node acknowledges them, because no client will.
+    /// Whether the node must acknowledge the messages after sending them. The clients send no acknowledgements, and the
+    /// stream must keep each message until it is sent.
     pub awaits_sending: bool,
     /// Before log format 3: the offset and the attempts of each message whose last attempt was not acknowledged.
     pub exhausted: Vec<(u64, u64)>,
@@ -53,7 +54,7 @@ pub struct Delivery {
 
 /// Deliveries and answers.
 impl Consumer {
-    /// Delivers for the `request` in `record`.
+    /// Chooses the messages for `request`, and delivers them to the node that submitted `record`.
     pub(crate) fn serve(
         &mut self,
         request: &DeliveryRequest,
@@ -81,7 +82,8 @@ impl Consumer {
         }
     }
 
-    /// Notes that a node has found no new message below `offset`. With order by key or lanes, only `apply` may pass messages.
+    /// Skips ahead to `offset`, because a node has found no new message below it. Does nothing with order by key or
+    /// with lanes.
     pub fn skip_to(&mut self, offset: u64) {
         self.backlog.move_to(self.backlog.skipped_to(offset));
     }
@@ -102,7 +104,7 @@ impl Consumer {
         let Some(job) = self.pending().get(&offset) else {
             return false;
         };
-        // A repeated nack keeps the message's place.
+        // Ignore a repeated nack, so that the message keeps its position among the due redeliveries.
         if ack == Ack::Retry(0) && job.failure == Some(Failure::Nacked) && job.due_ms <= context.now_ms {
             return false;
         }
@@ -130,11 +132,13 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again whose node could not send it. Returns false if that is not needed.
+    /// Makes a message pending again because its node could not send it. This concerns messages that were given up or
+    /// need no acknowledgement. Returns false for any other message.
     fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
-            // The message is pending until it is sent. Otherwise the consumer would skip it.
+            // Such a message is normally never pending. Make it pending now, or the consumer would not deliver it
+            // again.
             if !self.pending().contains_key(&offset.max(1)) {
                 self.uncount_done();
             }
@@ -146,7 +150,8 @@ impl Consumer {
             return true;
         }
         if was_kept {
-            // The last attempt has timed out before its node could return it.
+            // The consumer gave up the message before the node reported it as unsent. Undo that, and do not count the
+            // attempt.
             self.progress.exhausted = self.progress.exhausted.saturating_sub(1);
             self.remember(Step::Unsent, offset, context);
             self.requeue(offset, None, context);
@@ -223,7 +228,8 @@ impl Consumer {
         })
     }
 
-    /// If the acknowledgement of a message is sampled, returns how long ago its timeout began.
+    /// Returns the milliseconds since the message was delivered or last extended. Returns `None` unless its
+    /// acknowledgement is sampled for an advisory.
     pub(crate) fn sample(&self, offset: u64, now_ms: u64) -> Option<u64> {
         let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
         let pending = self
@@ -245,7 +251,8 @@ impl Consumer {
             .copied()
     }
 
-    /// Counts the unacknowledged messages that were delivered more than once, also those that were given up since.
+    /// Counts the unacknowledged messages that were delivered more than once, including those that the consumer has
+    /// given up.
     pub fn redelivered_count(&self) -> usize {
         let given_up =
             if self.definition.ack_policy == AckPolicy::None || self.definition.max_deliveries() == Some(1) {
@@ -262,14 +269,16 @@ impl Consumer {
     }
 }
 
-/// Messages that are neither pending nor acknowledged.
+/// *Kept* messages are neither pending nor acknowledged. They were given up, or need no acknowledgement and are not
+/// sent yet.
 impl Consumer {
     pub(crate) fn kept_count(&self) -> u64 {
         self.nats.kept().len() as u64
     }
 
     pub(crate) fn keep(&mut self, offset: u64) {
-        // A message that needs no acknowledgement was counted as done with its delivery.
+        // If the oldest kept message is dropped to make room, count it as lost. A message that needs no acknowledgement
+        // is exempt, because it was counted as done at its delivery.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -357,8 +366,8 @@ impl Consumer {
 
 /// Deletions, resets and expiry.
 impl Consumer {
-    /// Moves the positions up to `first`, below which a purge has left nothing for the consumer. `floor` is the
-    /// acknowledgement floor before the purge, with the number of the last purged delivery.
+    /// Advances the consumer to the offset `first`, because a purge has deleted all its messages below that offset.
+    /// `floor` comes from `floor_below`.
     pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
         if self.backlog.has_order() || self.pending().has_copies() {
             return;
@@ -372,7 +381,8 @@ impl Consumer {
         };
     }
 
-    /// Returns the argument `floor` for [`Self::follow_purge`].
+    /// Returns the acknowledgement floor for [`Self::follow_purge`]: `(delivery number, offset)`. The delivery number
+    /// is raised to that of the newest pending message that was purged.
     pub(crate) fn floor_below(&self, first: u64, source: Source<'_>) -> (u64, u64) {
         const MOST_VISITS: usize = 64;
         let newest = self
@@ -391,12 +401,13 @@ impl Consumer {
         (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
     }
 
-    /// Returns whether the consumer stops waiting for a message that is deleted. A running job keeps its key locked.
+    /// Returns whether a pending job ends as soon as its message is deleted. It does not if a dead letter holds a copy,
+    /// or if it is still running and must keep its key locked.
     fn ends_with_message(pending: &Pending) -> bool {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
 
-    /// Returns whether the consumer has yet to follow the deletion of the message at `offset`.
+    /// Returns whether deleting the message at `offset` requires a change of this consumer.
     fn minds(&self, offset: u64) -> bool {
         self.nats.kept().contains(&offset)
             || self.pending().get(&offset).is_some_and(|pending| {
@@ -412,7 +423,8 @@ impl Consumer {
         deleted.map(|offset| self.minds(offset).then_some(offset))
     }
 
-    /// Follows the deletion of a message. Returns its last delivery if the consumer no longer waits for it.
+    /// Updates the consumer after the message at `offset` was deleted. If that ends a pending message, returns its last
+    /// delivery.
     pub(crate) fn follow_deletion(&mut self, offset: u64, context: &Context<'_>) -> Option<Grant> {
         let Some(fate) = self.fate_of(offset, context.source) else {
             if self.nats.release(offset) {
@@ -439,8 +451,8 @@ impl Consumer {
         grant
     }
 
-    /// Stops waiting for the records from the offset `first` on that are deleted. If `work` is used up before the end,
-    /// returns the offset at which to go on.
+    /// Stops waiting for deleted messages, starting at the offset `first`. If the budget `work` runs out, returns the
+    /// offset at which to continue.
     pub(crate) fn forget_deleted(
         &mut self,
         first: u64,
@@ -464,7 +476,8 @@ impl Consumer {
         }
     }
 
-    /// Goes on at `offset`, and numbers the deliveries from 1 again. The caller must forget the pending messages.
+    /// Moves the consumer to `offset`, and restarts its delivery numbers at 1. The caller must remove the pending
+    /// messages.
     pub fn reset(&mut self, revision: u64, offset: u64) {
         (self.revision, self.nats.resets) = (revision, self.nats.resets + 1);
         (self.nats.delivered_us, self.nats.acknowledged_us) = (None, None);
@@ -485,7 +498,8 @@ impl Consumer {
         self.active_ms = self.active_ms.max(now_ms);
     }
 
-    /// Returns when the consumer is deleted unless it is used. A worker that has pulled a message may use its whole timeout.
+    /// Returns when the consumer will be deleted for inactivity. For a pull consumer, inactivity begins only after the
+    /// last deadline of a pending message.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         let inactive_ms = self.definition.inactive_ms?;
         let lasts = [Wait::Retry, Wait::Letter, Wait::Deadline].map(|wait| self.pending().last_ms(wait));

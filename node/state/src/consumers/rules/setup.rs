@@ -26,7 +26,7 @@ use crate::{
 /// Maximum number of pending records of a group.
 const MAX_GROUP_PENDING: u64 = 65_536;
 
-/// One change of the settings may move at most this many pending jobs, so that its entry is applied quickly.
+/// Returns how many pending jobs one change of the settings may affect. The limit keeps that entry quick to apply.
 fn most_reworked() -> usize {
     if cfg!(test) { 64 } else { 65_536 }
 }
@@ -76,7 +76,8 @@ impl Consumer {
         group
     }
 
-    /// Completes a new consumer with what it finds in the topics.
+    /// Initializes the parts of a new consumer that depend on its topics: the existing dead letters, the ledger and the
+    /// priorities.
     pub(crate) fn open(&mut self, key: &Key, topics: &Topics) {
         let dead = self
             .era
@@ -92,7 +93,8 @@ impl Consumer {
         }
     }
 
-    /// Converts a group of log format 1 or 2. Its delivered records are treated as after the loss of their node.
+    /// Converts a group of log format 1 or 2. Its unacknowledged records become pending without a holder, as if their
+    /// workers' nodes had been lost.
     pub(crate) fn of_old_group(old: &GroupState, origin: Origin, topic: Offsets<'_>, now_ms: u64) -> Self {
         let highest = old.highest().max(old.next_offset() - 1);
         let mut group = Self::new_group(
@@ -153,8 +155,8 @@ impl Consumer {
         }
     }
 
-    /// Moves the group to `next`, and forgets its deliveries. A redriven job stays pending unless the group will reach its
-    /// original record, because its dead letter is already marked as settled.
+    /// Moves the group to the offset `next`, and forgets its pending jobs. A redriven job stays pending, because its
+    /// dead letter cannot be redriven twice. The exception is a job whose original record the group will reach again.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.keep_cancelled_from(next, source);

@@ -22,8 +22,8 @@ use crate::{
 };
 
 impl Consumer {
-    /// Makes retrying jobs due, and returns their number. Sleepers are left out, because they would only sleep again.
-    /// `resumes` also ends the deferrals of the consumer and its lanes.
+    /// Makes the retrying jobs among `offsets` due now, and returns how many there are. Skips sleeping jobs, because
+    /// they would only sleep again. `resumes` also ends the deferrals of the consumer and its lanes.
     pub(crate) fn run(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
         if resumes {
             self.pace.deferred_until_ms = 0;
@@ -87,7 +87,7 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
-    /// Returns what becomes of a pending job whose record is deleted.
+    /// Returns whether a pending job counts as cancelled, purged or lost, given that its record is deleted.
     pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<Fate> {
         let job = self.pending().get(&offset)?;
         Some(job.fate.unwrap_or_else(|| source.fate_of(offset, job.copy)))
@@ -100,7 +100,8 @@ impl Consumer {
         }
     }
 
-    /// Follows the deletion of pending jobs. `offsets` is sorted.
+    /// Ends the pending jobs at `offsets`, whose records are deleted. A running job only gets its fate. `offsets` must
+    /// be sorted.
     pub(crate) fn lose(&mut self, offsets: &[u64], context: &Context<'_>) {
         let mut skipped = None;
         for &offset in offsets {

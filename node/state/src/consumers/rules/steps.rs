@@ -1,8 +1,9 @@
-//! What the delivery engine knows of steps: a job can sleep, and a job with steps needs a worker that knows them.
+//! The delivery rules for jobs with steps. Such a job can sleep, and needs a worker whose library supports steps.
 //!
-//! A sleeper is a pending job with its own schedule, so it keeps its key and costs nothing until its time. A job with steps takes
-//! its turn like any other, so lanes and priorities hold. Only if no fitting worker has room at that moment is the job set aside,
-//! and it is recalled when one has. Thus older workers go on with the other jobs during a deploy.
+//! A sleeping job stays pending, so it keeps its key locked. It costs no work until it wakes. A job with steps is
+//! chosen like any other, so lanes and priorities apply. If no worker that supports steps has room then, the job is
+//! *set aside*. It is *recalled* when such a worker has room. So older workers can continue with the other jobs during
+//! a deploy.
 
 use wiber_protocol::{jobs::JobState, lanes::lane_of};
 
@@ -18,7 +19,8 @@ use crate::{
     },
 };
 
-/// One dispatch wakes or recalls at most this many jobs. The next entry goes on with the rest.
+/// One dispatch wakes at most this many jobs, and recalls at most `MOST_RECALLED`. The next entry continues with the
+/// rest.
 const MOST_WOKEN: usize = 4_096;
 const MOST_RECALLED: usize = 64;
 
@@ -39,7 +41,7 @@ impl Consumer {
         }
     }
 
-    /// Wakes the sleepers whose waits have timed out, and returns their number.
+    /// Wakes the sleeping jobs whose waits have timed out. Returns how many were woken.
     pub(super) fn wake_due(&mut self, context: &Context<'_>) -> u64 {
         let due: Vec<_> = self
             .pending()
@@ -79,12 +81,13 @@ impl Consumer {
             .is_some_and(|job| job.steps != Steps::None)
     }
 
-    /// Returns whether a worker that knows steps could get jobs that the others have had to leave.
+    /// Returns whether jobs are set aside for a worker that supports steps, and the consumer is neither paused nor
+    /// deferred.
     pub fn has_set_aside(&self, now_ms: u64) -> bool {
         !self.pending().waiting(Wait::KnowingWorker).is_empty() && !self.is_halted(now_ms)
     }
 
-    /// Returns whether jobs wait because no member and no current pull knows steps.
+    /// Returns whether jobs are set aside while no member or pull supports steps.
     pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
         self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.knows_steps())
     }
@@ -98,7 +101,8 @@ impl Consumer {
         )
     }
 
-    /// Says why an open job does not start, as the end of a sentence about it. Returns `None` if it only waits for its turn.
+    /// Returns why an open job does not start, as a phrase such as "waits for its next attempt". Returns `None` if
+    /// nothing special blocks the job.
     pub(crate) fn hindrance(
         &self,
         key: &Key,

@@ -20,8 +20,9 @@
 //! removed. Such a job is scheduled like a retry, and is delivered again at its deadline. After its last attempt, it gets a
 //! dead letter. A NATS consumer without dead letters gives it up instead (`nats.rs`).
 //!
-//! If such a job blocks other jobs, [`Transition::Overdue`] ends its attempt first. A choice by lanes does that for the due
-//! retries that it finds, and [`Consumer::end_unheld`] for the jobs that no choice would find.
+//! A job without a holder can block other jobs, for example through `max_running`. [`Transition::Overdue`] then ends
+//! its attempt before the redelivery. A consumer with lanes applies that transition when it finds the job due.
+//! [`Consumer::end_unheld`] covers the remaining jobs.
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
@@ -67,8 +68,8 @@ impl Consumer {
                 }
             }
         }
-        // A worker that extends its jobs lets all of them time out only if it is frozen. In older eras, the loop above
-        // removes it.
+        // Remove the frozen members. A worker that extends its jobs lets all of them time out only if it is frozen.
+        // Before log format 5, the loop above removes such a member at its first timeout.
         let frozen = self
             .holders
             .silent()
@@ -79,18 +80,19 @@ impl Consumer {
         self.end_watched(context);
     }
 
-    /// Removes a member whose process is frozen. It joins again when it runs.
+    /// Removes a member whose process is frozen. The worker joins again when its process resumes.
     fn dismiss(&mut self, number: u64, context: &mut Context<'_>) {
         self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Acts on the deadlines of the jobs without a holder that no choice would find. Every change of a consumer ends with this.
+    /// Handles the deadlines of cancelled, deleted and `Place::Watched` jobs without a holder. Choosing jobs for
+    /// delivery never visits these jobs, so this runs after every change of a consumer.
     pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
         self.end_watched(context);
         self.end_fated(context);
     }
 
-    /// Ends the jobs with a fate whose workers have answered or run out of time.
+    /// Ends the cancelled or deleted jobs whose workers have answered or run out of time.
     fn end_fated(&mut self, context: &Context<'_>) {
         if self.pending().first_due(Wait::End, context.now_ms).is_none() {
             return;
@@ -104,7 +106,7 @@ impl Consumer {
         self.schedule_dispatch(context.now_ms);
     }
 
-    /// Ends the attempts of the watched jobs whose deadlines have passed.
+    /// Ends the attempts of the jobs in `Place::Watched` whose deadlines have passed.
     fn end_watched(&mut self, context: &Context<'_>) {
         while let Some(offset) = self.pending().first_due(Wait::Deadline, context.now_ms) {
             self.pass(offset, Transition::Overdue, context);
@@ -112,7 +114,7 @@ impl Consumer {
         }
     }
 
-    /// Notes that a due job without a holder no longer runs, if it has had no answer.
+    /// Ends the attempt of a job that has no holder and is past its deadline, if the job still counts as running.
     pub(crate) fn end_overdue(&mut self, offset: u64, context: &Context<'_>) {
         if self.pending()[&offset].is_at_worker() {
             self.pass(offset, Transition::Overdue, context);
@@ -124,7 +126,8 @@ impl Consumer {
         let Some(holder) = self.holders.get(number) else {
             return;
         };
-        // The deliveries after this one have not left the holder's node.
+        // `sent` is the number of the last delivery that the node has sent to the worker. Later deliveries do not count
+        // as attempts.
         let sent = match parting {
             Parting::Left { sent } | Parting::Dismissed { sent } | Parting::Detached { sent } => sent,
             Parting::Excused => u64::MAX,
@@ -154,7 +157,8 @@ impl Consumer {
                 Parting::Left { .. } => Transition::Crashed {
                     due_ms: context.now_ms + self.crash_delay_ms(offset),
                 },
-                // The worker may still run, and its acknowledgement would spare the job its dead letter.
+                // This is the job's last attempt, so keep the full deadline. The worker may still acknowledge the job,
+                // which avoids a dead letter.
                 _ if self.pending().is_exhausted(&self.pending()[&offset]) => Transition::Orphaned { due_ms },
                 _ => Transition::Orphaned {
                     due_ms: due_ms.min(context.now_ms + grace_ms),
@@ -165,7 +169,8 @@ impl Consumer {
         self.holders.detach(number);
     }
 
-    /// Returns the delay after the failure of an attempt. Its jitter follows from the offset and the attempt.
+    /// Returns the delay after a failed attempt. The jitter is a hash of `offset` and `attempt`, so every node computes
+    /// the same delay.
     pub(crate) fn backoff_ms(&self, offset: u64, attempt: u64) -> u64 {
         let settings = &self.definition.settings;
         let delay_ms = backoff_after(attempt, &settings.backoff_ms).unwrap_or(0);

@@ -25,7 +25,7 @@ struct Found {
     state: Option<JobState>,
     limit: usize,
     jobs: BTreeMap<u64, ListedJob>,
-    /// The list may lack jobs from this offset on.
+    /// The list is complete only below this offset.
     end: u64,
 }
 
@@ -34,7 +34,8 @@ impl Found {
         self.state.is_none_or(|state| states.contains(&state))
     }
 
-    /// Visits rising offsets, each with its job or `None`. What was added earlier takes precedence.
+    /// Adds jobs from `visits`, which yields `(offset, job if any)` in rising order. A job already listed at an offset
+    /// is not replaced.
     fn add(&mut self, visits: impl Iterator<Item = (u64, Option<ListedJob>)>) {
         let mut added = 0;
         for (at, (offset, job)) in visits.enumerate() {
@@ -57,8 +58,8 @@ fn job(offset: u64, state: JobState) -> ListedJob {
 }
 
 impl Consumer {
-    /// Adds jobs to `list`, in the order of their offsets. `wanted` has an optional state, the range of offsets and the
-    /// maximum number of jobs. Returns the offset at which to continue.
+    /// Appends jobs to `list`, sorted by offset. `wanted` is `(state to select, range of offsets, maximum number of
+    /// jobs)`. Returns the offset at which to continue.
     ///
     /// The listed jobs lack their ids and keys, and their times are by the replicated clock.
     pub fn list_jobs(
@@ -124,7 +125,7 @@ impl Consumer {
         }
     }
 
-    /// Returns the highest offset below `end` of a job that is pending or dead. Its record may be deleted.
+    /// Returns the offset of the last pending or dead job below `end`, even if that job's record is deleted.
     pub(crate) fn last_reached_below(&self, end: u64) -> Option<u64> {
         let dead = self
             .ledger
@@ -135,14 +136,15 @@ impl Consumer {
             .max(pending.map(|(offset, _)| *offset))
     }
 
-    /// Returns whether `more` jobs can be cancelled in the backlog.
+    /// Returns whether the backlog has room to remember `more` additional cancelled jobs.
     pub(crate) fn can_cancel(&self, more: usize, key: &Key, topics: &Topics) -> bool {
         let fits = |cancelled: usize| cancelled + more <= MAX_CANCELLED_AHEAD;
         fits(self.backlog.noted_cancelled().len())
             || fits(self.backlog.cancelled(self.source(key, topics)).count())
     }
 
-    /// Returns whether cancelled jobs take so much of their limit that further ones should be deleted at once.
+    /// Returns whether the backlog's list of cancelled jobs is more than half full. The records of further cancelled
+    /// jobs should then be deleted at once.
     pub(crate) fn has_many_cancelled(&self) -> bool {
         self.backlog.noted_cancelled().len() > MAX_CANCELLED_AHEAD / 2
     }
@@ -209,7 +211,7 @@ impl Consumer {
         let source @ Source { topic, .. } = self.source(key, topics);
         let ends = self.observers.history.ends(topic.created_index);
         found.add(ends.range(first..).map(|(&offset, &(state, attempt))| {
-            // The consumer may have been moved back.
+            // Skip a job that has ended but is open again, because the consumer was moved back.
             let is_open = self.pending().contains_key(&offset)
                 || (topic.size_of(offset).is_some() && self.backlog.awaits(offset, source));
             let mut job = job(offset, state);
@@ -233,7 +235,8 @@ impl Consumer {
         found.add(visits.map(|(offset, job)| (offset, job.filter(|_| !ends.contains_key(&offset)))));
     }
 
-    /// Returns up to `most` retrying jobs among `offsets`, and the offset at which to go on.
+    /// Visits up to `most` pending jobs in `offsets`. Returns `(offsets of the retrying jobs, offset at which to
+    /// continue)`.
     pub fn retrying_in(&self, offsets: Range<u64>, most: usize) -> (Vec<u64>, Option<u64>) {
         let mut all = self.pending().range(offsets);
         let retrying = all
@@ -246,7 +249,8 @@ impl Consumer {
         )
     }
 
-    /// Returns the sorted offsets of the jobs of `of_key` that have not ended, or `None` if they are too many to cancel.
+    /// Returns the sorted offsets of the open jobs with the record key `of_key`, or `None` if there are too many to
+    /// cancel.
     pub fn open_of_key(&self, key: &Key, topics: &Topics, of_key: &str) -> Option<Vec<u64>> {
         let source = self.source(key, topics);
         let versions = |range: Range<u64>| {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Consumer {
-    /// Returns the settings that a lane has of its own.
+    /// Returns the settings that were set for `lane` itself, without inherited values.
     pub fn lane_settings(&self, lane: &str) -> LanePolicy {
         self.backlog.lane_settings(lane)
     }
@@ -28,7 +28,8 @@ impl Consumer {
         self.backlog.backlog_of_lanes()
     }
 
-    /// Returns whether a listed job belongs to a lane. That is unknown once its record is deleted.
+    /// Returns whether `job` belongs to `lane`. Returns false if the job's record is deleted, because its key is then
+    /// unknown.
     pub fn is_in_lane(&self, key: &Key, topics: &Topics, job: &ListedJob, lane: &str) -> bool {
         let copy = job.dead_offset.or_else(|| self.copy_of(job.offset));
         let dead = copy.and_then(|_| topics.get(&key.dead_topic()));
@@ -40,7 +41,7 @@ impl Consumer {
         source.size_of(job.offset, copy).is_some() && lane_of(own, self.definition.settings.lanes) == lane
     }
 
-    /// Lists up to `limit` lanes whose names sort after `after`. Their times are those of the replicated clock.
+    /// Lists up to `limit` lanes whose names sort after `after`. All times in the list are by the replicated clock.
     pub(crate) fn list_lanes(
         &self,
         source: Source<'_>,
@@ -59,7 +60,8 @@ impl Consumer {
         self.backlog.list_lanes(source, standing, after, limit)
     }
 
-    /// Returns the newest attempts in lanes, oldest first. One that has ended without an answer is left out.
+    /// Returns the recent attempts in lanes, oldest first. Omits an attempt that no longer runs but has no recorded
+    /// end.
     pub fn lane_runs(&self) -> Vec<LaneRun> {
         let is_held = |delivery| self.holders.iter().any(|(_, of)| of.held.contains_key(&delivery));
         self.observers.meter.runs(|delivery| {

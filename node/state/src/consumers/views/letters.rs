@@ -1,4 +1,4 @@
-//! Finds the dead letters of a consumer that still need a person, and those that it no longer needs.
+//! Queries on a consumer's dead letters. A letter is *open* until an operator *settles* it, by a redrive or a drop.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ impl Consumer {
         self.progress.exhausted.saturating_sub(self.marks.count())
     }
 
-    /// Counts the dead letters that need a person. For a NATS consumer that stores none, these are the messages that it gave up.
+    /// Counts the open dead letters. For a NATS consumer without dead letters, counts the messages that it has given
+    /// up.
     pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
         match self.unsettled() {
             0 => 0,
@@ -32,7 +33,7 @@ impl Consumer {
         self.pending().parked().len() as u64
     }
 
-    /// Returns the parked records.
+    /// Returns `(dead letter, key)` for each dead job that keeps its key locked.
     pub fn parked(&self) -> impl Iterator<Item = (Letter, &str)> {
         self.pending().parked().iter().map(|&offset| {
             let pending = &self.pending()[&offset];
@@ -69,17 +70,18 @@ impl Consumer {
         (offsets.iter().filter_map(letter).collect(), self.marks.scope())
     }
 
-    /// Returns the first offset of the topic `dead` from `offset` on that is not inherited, and was neither redriven nor dropped.
+    /// Returns the first offset at or after `offset` in the topic `dead` that is not settled. Skips letters older than
+    /// the consumer.
     pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether `dead` has a letter from a deleted consumer of the same name that may still be open.
+    /// Returns whether the topic `dead` may have an open letter that a deleted consumer of the same name has left.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }
 
-    /// Returns the offsets of the dead letters that stand in for redriven jobs.
+    /// Returns the offsets of the dead letters that redriven jobs still need as copies of their records.
     pub(crate) fn letters_in_use(&self) -> BTreeSet<u64> {
         let all = self.pending().iter().take(if self.pending().has_redriven() {
             usize::MAX

@@ -41,12 +41,13 @@ impl Consumer {
         }
     }
 
-    /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
+    /// Returns the offset of the job that published the record at `offset` of `topic`. `created_index` is the log index
+    /// at which `topic` was created.
     pub fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         self.observers.history.producer_of(topic, created_index, offset)
     }
 
-    /// Returns what this node knows about the answers with a receipt of this group.
+    /// Returns how the delivery with `receipt` was answered, as far as this node knows.
     pub fn last_answer(&self, receipt: Receipt) -> LastAnswer {
         if receipt.consumer == self.id {
             self.observers.answered.of(receipt.delivery)

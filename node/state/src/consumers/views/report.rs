@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// Maximum number of ranges of pending records in a report, and of marks.
+/// A report lists at most this many ranges of pending records, and this many ranges of redriven or dropped dead
+/// letters.
 const MAX_RANGES: usize = 1_024;
 const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
@@ -37,7 +38,7 @@ impl Consumer {
         self.backlog.position(self.source(key, topics))
     }
 
-    /// Counts the records that wait for their keys or lanes behind the search.
+    /// Counts the undelivered records below the consumer's position. They wait for a locked key or in a lane.
     pub(crate) fn passed_count(&self, key: &Key, topics: &Topics) -> u64 {
         self.backlog.passed_records(self.source(key, topics)).0
     }
@@ -61,7 +62,7 @@ impl Consumer {
         self.pulled_until_ms(now_ms).is_some() || self.members().any(is_other)
     }
 
-    /// Returns the records that `holder` has received after the delivery with the number `after`, in this order.
+    /// Returns the deliveries that `holder` holds and whose numbers are above `after`, oldest first.
     pub fn handouts<'a>(&'a self, holder: &'a Holder, after: u64) -> impl Iterator<Item = Grant> {
         holder.held.range(after + 1..).map(|(&sequence, held)| Grant {
             offset: held.offset,
@@ -70,14 +71,15 @@ impl Consumer {
         })
     }
 
-    /// Returns the number of the delivery with which the holder `token` has the record at `offset`.
+    /// Returns the delivery number of the record at `offset`, or `None` unless the holder with `token` has that record.
     pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
         let pending = self.pending().get(&offset)?;
         (pending.place == Place::Held && self.holders.number_of(token) == Some(pending.holder))
             .then_some(pending.delivery)
     }
 
-    /// Returns the number, the first and the last offset of each skipped range after the one with the number `after`.
+    /// Returns the ranges of records that were deleted before their delivery, as `[sequence number, first offset, last
+    /// offset]`. Includes only sequence numbers above `after`.
     pub fn skips(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
         self.backlog.skips().after(after)
     }
@@ -91,7 +93,7 @@ impl Consumer {
         open.map(|(offset, pending)| (*offset, pending.attempts))
     }
 
-    /// Returns whether a pull at `now_ms` would get a record that must go alone, or find one timed out.
+    /// Returns whether a pull at `now_ms` would get an isolated job, or would find that a holder's deadline has passed.
     pub fn has_overdue(&self, now_ms: u64) -> bool {
         let may_start = |offset| self.allowance(now_ms) > 0 || self.pending()[&offset].is_at_worker();
         let isolated = self.pending().first_due(Wait::Alone, now_ms);
@@ -102,12 +104,13 @@ impl Consumer {
                 .is_some_and(|(due_ms, _)| due_ms <= now_ms)
     }
 
-    /// Returns whether a job that has crashed its workers waits to go alone.
+    /// Returns whether an isolated job waits for its next delivery.
     pub fn has_isolated(&self) -> bool {
         !self.pending().waiting(Wait::Alone).is_empty()
     }
 
-    /// Returns whether a waiting pull must make itself known, so that it gets the records of a member that hangs.
+    /// Returns whether members hold jobs while the group has seen no recent pull. A waiting pull must then commit a
+    /// request, so that the group can give it the jobs of a hung member.
     pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -162,7 +165,8 @@ impl Consumer {
         ranges
     }
 
-    /// Describes the consumer without its members, as if the topic ended where the consumer's search stands.
+    /// Describes the consumer without its members. Ignores the records from the consumer's position on, which `line`
+    /// adds.
     pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.passed_records(source);
@@ -204,7 +208,7 @@ impl Consumer {
         }
     }
 
-    /// Counts the cancelled jobs among the stored records ahead of the search.
+    /// Counts the cancelled jobs that are stored at or after the consumer's position.
     pub fn cancelled_in_backlog(&self, key: &Key, topics: &Topics) -> u64 {
         let source = self.source(key, topics);
         self.backlog

@@ -23,15 +23,17 @@ pub struct Signs {
     pub attempts: Attempts,
     /// The offset and the cluster time of the newest first attempt.
     pub newest_start: Option<(u64, u64)>,
-    /// The number and the offset of the oldest delivery that a worker has.
+    /// `(delivery number, offset)` of the oldest delivery that is still at a worker.
     pub oldest_delivery: Option<(u64, u64)>,
-    /// Among the oldest pending jobs, the offset of the job with the most failed attempts, and their number.
+    /// `(offset, failed attempts)` of the job that has failed most often. Only a sample of the pending jobs is
+    /// searched.
     pub most_failed: Option<(u64, u64)>,
     pub next_attempt_ms: Option<u64>,
 }
 
 impl Consumer {
-    /// Returns `None` if the consumer has nothing pending, and has done nothing since the node's start.
+    /// Collects the consumer's figures. Returns `None` if it has no pending job, and has done nothing since the node
+    /// started.
     pub fn signs(&self, now_ms: u64) -> Option<Signs> {
         let readings = self.observers.meter.read();
         if readings.is_none() && self.pending().is_empty() {
@@ -68,8 +70,8 @@ impl Consumer {
         })
     }
 
-    /// Returns a bounded number of the pending jobs that do not sleep, some of them twice. The oldest jobs may all sleep, so
-    /// in a queue with sleepers it also looks at the workers and the retries.
+    /// Returns a sample of the pending jobs that do not sleep, possibly with duplicates. The sample takes the oldest
+    /// jobs. Those may all sleep, so in a queue with sleeping jobs it also takes running, retrying and parked jobs.
     fn some_awake(&self) -> impl Iterator<Item = (u64, &Pending)> {
         let (pending, more) = (self.pending(), if self.sleeping() > 0 { OLDEST } else { 0 });
         let held = self
@@ -91,8 +93,8 @@ impl Consumer {
             .filter(|(_, of)| !of.is_asleep())
     }
 
-    /// For a queue with sleepers, estimates how many of the `waiting` jobs wait for the key of one. Also returns the offset of
-    /// the oldest open job that neither sleeps nor waits for a sleeper.
+    /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Also returns
+    /// the offset of the oldest open job that is neither asleep nor blocked in this way.
     pub fn behind_sleepers(&self, key: &Key, topics: &Topics, waiting: u64) -> (u64, Option<u64>) {
         let (queued, active): (Vec<_>, Vec<_>) =
             self.some_awake().partition(|(_, of)| of.place == Place::Queued);
@@ -115,8 +117,7 @@ impl Consumer {
         )
     }
 
-    /// Returns the harms that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that are not
-    /// dismissed.
+    /// Returns `(warnings that are still dismissed, lost jobs since the dismissal)` at the cluster time `date_ms`.
     pub fn dismissed(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         self.observers
             .dismissal

@@ -1,4 +1,5 @@
-//! One lane: where its backlog begins, what it runs, and what its limits allow.
+//! The state of one lane: where its backlog begins, how many jobs it runs, and what its limits allow. Lanes deliver in
+//! *turns*, which are times on a virtual clock (`rotation.rs`).
 
 use std::{
     cmp::Reverse,
