@@ -1,7 +1,7 @@
-//! What the members' `cluster.yaml` files say, and which retention and limits follow from that.
+//! Derives the cluster's retention and limits from the `cluster.yaml` files of all members.
 //!
-//! The problem: each machine has its own copy of the file. If the leader went by its own, one stale copy would delete
-//! records as soon as its node leads.
+//! The problem: each machine has its own copy of the file. If the leader used only its own copy, one stale copy would
+//! delete records as soon as its node leads.
 //!
 //! The method: every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the same
 //! [`rule`] to the answers. The leader writes the result to the log, as far as the log's format allows.
@@ -25,7 +25,7 @@ use wiber_protocol::{config::FileSummary, ids::RaftId, membership::Membership, r
 pub(crate) use self::differences::Comparison;
 use self::rule::Voice;
 
-/// How long an answer counts.
+/// A member whose last answer is older than this counts as silent.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A summary with its checksum.
@@ -44,7 +44,7 @@ struct Heard {
     at: Instant,
     /// `None` if the member's version is too old to report its file.
     file: Option<File>,
-    /// Whether the file kept more records than this node's file did at that time.
+    /// Whether the member's file had a longer retention than this node's file when the answer arrived.
     kept_more: bool,
 }
 
@@ -115,7 +115,7 @@ impl Agreement {
         self.heard.lock().insert(member, heard);
     }
 
-    /// Returns what each member says, and forgets former members. `own` is this node.
+    /// Returns what is known about each member's file, and forgets former members. `own` is this node's Raft id.
     pub(crate) fn voices(&self, membership: &Membership, own: RaftId) -> BTreeMap<RaftId, Voice> {
         let (own_file, mut heard) = (self.own(), self.heard.lock());
         heard.retain(|id, _| membership.members.contains_key(id));

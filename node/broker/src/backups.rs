@@ -11,9 +11,10 @@ use crate::platform::runtime;
 
 /// A continuous backup that has said nothing for this long no longer keeps log entries from being deleted.
 pub(crate) const FOLLOWER_PATIENCE: Duration = Duration::from_secs(30);
-/// The times are saved at most this often.
+/// The minimum time between two saves of a continuous backup's progress.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
-/// A writer reports every second. Within this time, one that can restore something counts more than a second one that cannot.
+/// After a continuous backup reports that it is restorable, contrary reports are ignored for this long. They may come
+/// from a second backup process. Each process reports every second.
 const REPORT_LIFE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -21,11 +22,11 @@ pub(crate) struct Backups {
     /// The number of backups that are reading the whole log.
     pub(crate) running: watch::Sender<usize>,
     times: watch::Sender<Times>,
-    /// The last entry that a continuous backup has, and when it has said so.
+    /// The index of the last entry that a continuous backup has copied, and the time of that report.
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// When a continuous backup last said that it can restore something.
     restorable_at: parking_lot::Mutex<Option<Instant>>,
-    /// When a request for entries last got an audit line, and whose it was.
+    /// The time and the requester of the last audit line about a request for entries.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
@@ -70,8 +71,8 @@ impl Backups {
         *self.running.borrow() > 0
     }
 
-    /// Returns whether the deletion of the log up to `cut`, which has waited since `began`, must keep waiting for a
-    /// continuous backup. It does not wait for a backup that has already missed an entry.
+    /// Returns whether deleting the log up to `cut` must keep waiting for a continuous backup. The wait started at
+    /// `began`. A backup that has already missed an entry is not waited for.
     pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs =

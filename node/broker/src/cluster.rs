@@ -1,4 +1,4 @@
-//! A node among the others: members, leadership, answers to peers, repairs and clocks.
+//! The tasks that make a node part of a cluster: membership, leadership, answering peers, repairs and measuring clocks.
 
 pub(crate) mod divergence;
 pub(crate) mod hung_disk;

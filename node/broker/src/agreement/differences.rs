@@ -10,7 +10,7 @@ use wiber_protocol::{
     status::{Difference, FileValue, STATUS_DIFFERENCES},
 };
 
-/// A longer value is cut.
+/// A value with more characters is truncated in the report.
 const MAX_VALUE_CHARS: usize = 100;
 /// A warning names this many keys, and counts the rest.
 const NAMED_KEYS: usize = 3;
@@ -18,9 +18,9 @@ const NAMED_KEYS: usize = 3;
 /// How the members' files differ.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Comparison {
-    /// The first of the keys that differ.
+    /// The keys whose values differ, at most `STATUS_DIFFERENCES`. Retention and limits come first.
     pub differences: Vec<Difference>,
-    /// The keys in which another value is at least as common as this node's.
+    /// The keys for which this node's file is the unusual one: at least as many members share a different value.
     pub own_keys: Vec<String>,
 }
 
@@ -56,7 +56,7 @@ impl Comparison {
                 comparison.add(key, values.into_iter().collect(), own);
             }
         }
-        // A long list of users must not hide the keys that delete or refuse messages.
+        // Sort retention and limits first, so that a long list of users cannot push them out of the truncated report.
         let is_minor = |key: &str| !key.starts_with("retention.") && !key.starts_with("limits.");
         comparison.own_keys.sort_by_key(|key| is_minor(key));
         comparison

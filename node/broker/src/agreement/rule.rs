@@ -16,8 +16,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug)]
 pub(crate) enum Voice {
     Says(Arc<FileSummary>),
-    /// The member does not answer, and its file last kept more records than this node's. So a longer retention that only
-    /// one machine has so far survives a restart of that machine.
+    /// The member does not answer, but its last known file had a longer retention than this node's. That file still
+    /// counts, so the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
     /// The member's version is too old to report its file.
     Older,
@@ -45,17 +45,17 @@ pub(crate) struct Agreed {
 
 /// The voters of a cluster with their files.
 pub(crate) struct Poll<'a> {
-    /// Each set needs a majority of its own.
+    /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
     pub sets: Vec<Vec<Voice>>,
-    /// This node's file. Its limits also stand for those of voters that run an older version.
+    /// This node's file. Voters that are too old to report their files are assumed to have the same limits.
     pub own: &'a FileSummary,
-    /// Whether voters of older versions count as answers for the retention.
+    /// Whether voters that are too old to report their files count towards the majority that shortens the retention.
     pub counts_older: bool,
-    /// Whether the only voter's file may be older than the log. It is then no majority for the retention.
+    /// Whether the only voter's file may be older than the log. If so, that file cannot shorten the retention.
     pub may_be_stale: bool,
 }
 
-/// Returns `policy` with a retention that also keeps what `other` keeps.
+/// Returns `policy` with its age and size limits raised to those of `other`, where `other` allows more.
 pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
     let longer = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
     Policy {

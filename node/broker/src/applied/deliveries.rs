@@ -13,10 +13,11 @@ use wiber_state::Delivery;
 use self::recent::Recent;
 use crate::platform::runtime;
 
-/// Maximum number of results that wait for one task. A further one is dropped, and its messages are delivered again
-/// after their acknowledgement timeout.
+/// Maximum number of results that wait for one task. Further results are dropped, and their messages are delivered
+/// again after their acknowledgement timeout.
 const QUEUED_DELIVERIES: usize = 16;
-/// The low bits of a request's receiver number the requests of one task. The other bits identify its mailbox.
+/// Each request has an id, called its receiver. These low bits of the id count the requests of one task. The other bits
+/// identify the task's mailbox.
 const SERIAL_MASK: u64 = 0xffff;
 
 fn mailbox_of(receiver: u64) -> u64 {
@@ -27,7 +28,7 @@ fn mailbox_of(receiver: u64) -> u64 {
 pub(crate) struct Deliveries {
     pub news: super::news::NewsQueue,
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
-    /// The results for other nodes.
+    /// The recent results of requests that other nodes made.
     recent: Mutex<Recent>,
     /// The replicated clock in milliseconds, and when this node applied the entry with that time.
     clock: Mutex<Option<(u64, Instant)>>,
@@ -42,7 +43,7 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Returns the receiver for a new request.
+    /// Returns the id for a new request. The id routes the request's result to this mailbox.
     pub(crate) fn next_receiver(&mut self) -> u64 {
         self.requests += 1;
         self.id | (self.requests & SERIAL_MASK)
@@ -76,7 +77,8 @@ impl Deliveries {
         }
     }
 
-    /// Passes on the results of a log entry. Those for other nodes have no mailbox here.
+    /// Sends each delivery of an applied entry to its mailbox. Deliveries without a mailbox on this node go to
+    /// `recent`.
     pub(crate) fn applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
         let mut clock = self.clock.lock();
         if clock.is_none_or(|(known_ms, _)| known_ms < clock_ms) {
@@ -90,7 +92,8 @@ impl Deliveries {
         }
     }
 
-    /// Returns the offset and the attempt of each grant of another node's request, if this node knows them.
+    /// Returns `(offset, attempt)` for each record that was granted to another node's request `receiver`. `None` if
+    /// this node does not remember the request.
     pub(crate) fn grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
         let recent = self.recent.lock();
         let grants = recent.grants(receiver)?.iter();

@@ -1,5 +1,6 @@
-//! Wakes the clients that wait for jobs when an applied entry concerns them. An entry costs one look-up for each of its jobs,
-//! regardless of the number of waiting clients.
+//! Wakes the clients that wait for jobs when an applied entry changes these jobs. Each connection has a *listener*, and
+//! a *tag* identifies one wait of that listener. An entry costs one look-up for each of its jobs, regardless of the
+//! number of waiting clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,9 +16,9 @@ pub(crate) struct JobSignals(Mutex<Sleepers>);
 
 #[derive(Default)]
 struct Sleepers {
-    /// The signal, the number of the listener and the tag of each wait that sleeps.
+    /// The registered waits, as `(signal, listener number, tag)`.
     sleeping: BTreeSet<(Signal, u64, u64)>,
-    /// The tags that each listener must look at.
+    /// For each listener number: the tags of the woken waits, and the handle that wakes the listener's task.
     listeners: BTreeMap<u64, (BTreeSet<u64>, Arc<Notify>)>,
     last_number: u64,
 }
@@ -84,7 +85,7 @@ impl Listener {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }
 
-    /// Forgets a wait, which may sleep for `signal`.
+    /// Cancels the wait `tag`. `signal` is the signal for which the wait was registered, if any.
     pub(crate) fn forget(&self, tag: u64, signal: Option<Signal>) {
         let mut sleepers = self.signals.0.lock();
         if let Some(signal) = signal {

@@ -13,8 +13,8 @@ use tokio::sync::{Notify, watch};
 use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
-/// Maximum number of changes that wait to be committed. Further changes are dropped. A dropped answer makes its record time
-/// out, and after a dropped leave, `delivery/watch.rs` removes the member.
+/// Maximum number of changes that wait to be committed. Further changes are dropped. If an answer is dropped, its
+/// record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
 const MAX_POSTED: usize = 65_536;
 
 /// What the tasks of one member share.
@@ -25,7 +25,7 @@ pub(crate) struct LocalMember {
     pub sent: AtomicU64,
     /// Whether this node has ended the membership.
     pub is_dismissed: AtomicBool,
-    /// Whether the client has asked for no further records.
+    /// Whether the client has asked the node to stop assigning records to it.
     pub has_drained: AtomicBool,
     /// Whether the client also refuses the records that are already assigned to it.
     pub has_stopped: AtomicBool,
@@ -44,7 +44,7 @@ pub(crate) struct LocalMembers {
     by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
-    /// The number of changes that have left `posted`. It changes only under that lock.
+    /// The number of changes that were committed or dropped from `posted`. Updated only while `posted` is locked.
     settled: watch::Sender<usize>,
 }
 
@@ -65,7 +65,7 @@ impl LocalMembers {
         self.by_token.lock().is_empty()
     }
 
-    /// Wakes the members for which an entry has news.
+    /// Wakes the members with these `tokens`, after an applied entry has affected them.
     pub(crate) fn applied(&self, tokens: &[u64]) {
         let local_members = self.by_token.lock();
         for local in tokens.iter().filter_map(|token| local_members.get(token)) {
@@ -105,7 +105,7 @@ impl LocalMembers {
         !self.posted.lock().is_empty()
     }
 
-    /// Drops the changes that are not `is_kept`. Their records time out instead.
+    /// Drops the queued changes for which `is_kept` returns false. The affected records time out instead.
     pub(crate) fn retain(&self, is_kept: impl Fn(&Key, &WorkAction) -> bool) {
         let mut posted = self.posted.lock();
         let before = posted.len();

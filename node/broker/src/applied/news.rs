@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use wiber_protocol::ids::LogId;
 use wiber_state::News;
 
-/// While this much news waits, further news is dropped, like any core message that nobody takes in time.
+/// Maximum size of the queue. Further news is dropped, like any core NATS message that is not read in time.
 const MAX_BYTES: usize = 32 << 20;
 
 #[derive(Default)]

@@ -1,12 +1,13 @@
-//! The ids of the jobs that are older than their queue's records, as far as this node has read them.
+//! Caches the ids of older jobs: those that were enqueued before their queue began to keep a card for each job.
 //!
-//! The state cannot know these ids. Without this list, each request for an unknown id would read all such jobs again.
+//! The replicated state does not have these ids. Without the cache, each request for an unknown id would read all older
+//! jobs from the log again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_state::Signal;
 
-/// By the name of the queue and the id of its group. A list goes when its queue has no such jobs left.
+/// The cached ids, keyed by `(queue name, group id)`. A queue's entry is removed when it has no older jobs left.
 pub(crate) type OlderIds = BTreeMap<(String, u64), ReadIds>;
 
 pub(crate) struct ReadIds {

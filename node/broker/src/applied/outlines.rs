@@ -19,22 +19,23 @@ use wiber_state::{Directory, EntryNote, Outline, Pieces, Selection};
 const MAX_BYTES: usize = 16 << 20;
 /// A cache also drops values of this age. Otherwise rare reads would let the node's memory grow for hours.
 const MAX_AGE: Duration = Duration::from_mins(1);
-/// The memory that the tables need for one value, with the longest name of a topic.
+/// The memory overhead of one cached value, assuming the longest possible topic name.
 const OVERHEAD_BYTES: usize = 512;
 
-/// Readers whose offsets are in the same run of this length take turns at the disk.
+/// Offsets are divided into blocks of this size. Readers of the same block read from the disk one at a time.
 const NEIGHBOURS: u64 = 256;
-/// Few entries have more records of a topic than this.
+/// How many offsets a lookup searches backwards for the start of a cached entry. Few entries have more records of one
+/// topic.
 const REACH: u64 = 4_096;
 
-/// A log index, a topic, and the first offset of a piece, or `None` for the whole entry.
+/// A cache key: `(log index, topic, first offset of a piece of the entry)`. The offset is `None` for a whole entry.
 pub(crate) type Key = (u64, Arc<str>, Option<u64>);
 
 pub(crate) struct Outlines {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
-    /// The log index of each whole entry in `records`, by its topic, the index at which that was created, and its first offset.
+    /// Maps `(topic, log index of the topic's creation, first offset)` to the log index of a whole entry in `records`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
     directories: Cache<u64, Directory>,
     turns: [Semaphore; 64],
@@ -70,7 +71,8 @@ impl Outlines {
         &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]
     }
 
-    /// Returns the kept entry that may have the next selected record. It needs no index, which may be in a file.
+    /// Returns the cached entry that may contain the next record of `unread`. This avoids an index lookup, which may
+    /// need to read a file.
     pub(crate) fn around(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
         let at = |offset| (topic.clone(), unread.created_index, offset);
         let log_index = **(self.starts.0.lock().values)
@@ -80,7 +82,7 @@ impl Outlines {
         self.records.get(&(log_index, topic.clone(), None))
     }
 
-    /// Keeps a whole entry, whose records of the selection's topic begin at `base_offset`.
+    /// Caches a whole entry. `base_offset` is the entry's first offset in the selected topic.
     pub(crate) fn put_entry(&self, key: Key, (of, base_offset): (&Selection, u64), outline: Outline) {
         (self.starts).put((key.1.clone(), of.created_index, base_offset), 0, key.0.into());
         if let Some(pieces) = outline.pieces() {
@@ -93,7 +95,7 @@ impl Outlines {
         self.chunks.put(key, chunk.detach(), chunk.into());
     }
 
-    /// Returns `None` if the entry has few topics.
+    /// Returns the directory of the entry's topics, and caches it. `None` if the entry has too few topics to need one.
     pub(crate) fn directory(
         &self,
         entry: &Entry,

@@ -1,5 +1,5 @@
-//! Wakes the readers whose patterns match a new record. The patterns form a tree of their parts, so that a record costs nothing
-//! for the readers of other names.
+//! Wakes the readers whose patterns match a new record. Patterns are split at their dots and stored in a trie, so a
+//! record costs nothing for readers that it does not match.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,12 +17,12 @@ pub(crate) enum Scope {
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. Its bells have offsets instead of log indexes. It sorts last, so one lookup tells whether any
-    /// reader follows keys.
+    /// The keys of a topic. In this scope, a `Bell` holds an offset instead of a log index. This variant sorts last, so
+    /// one lookup tells whether any reader follows keys.
     Keys(Arc<str>),
 }
 
-/// Has the first log index with a match since the reader last asked, or `u64::MAX`.
+/// Wakes one reader. Holds the lowest log index that has matched since the reader last asked, or `u64::MAX` for none.
 type Bell = watch::Sender<u64>;
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(crate) struct Patterns {
     last_id: u64,
 }
 
-/// A reader's place in [`Patterns`], until it is dropped.
+/// A reader's registration in [`Patterns`]. Dropping it unregisters the reader.
 pub(crate) struct PatternWatch {
     all: Arc<Mutex<Patterns>>,
     id: u64,
@@ -83,7 +83,7 @@ impl Branch {
         }
     }
 
-    /// Returns whether the branch is empty afterwards.
+    /// Removes the reader `id` from the pattern `parts`. Returns whether this branch is empty afterwards.
     fn remove(&mut self, parts: &mut dyn Iterator<Item = &str>, id: u64) -> bool {
         match parts.next() {
             None => drop(self.bells.remove(&id)),

@@ -1,4 +1,4 @@
-//! A recent description of the consumers that take long to describe. `delivery/summaries.rs` keeps it.
+//! Cached statistics of the consumers whose backlog is expensive to count. `delivery/summaries.rs` refreshes them.
 
 use wiber_protocol::line::GroupLine;
 use wiber_state::Key;
@@ -8,12 +8,12 @@ use wiber_state::Key;
 pub(crate) struct Backlog {
     /// The consumer's revision.
     pub revision: u64,
-    /// Where the consumer's search stands.
+    /// The offset at which the consumer continues its search for records.
     pub next: u64,
     /// The offset of the first record, or the end of the topic.
     pub first: u64,
     pub count: u64,
-    /// The high watermark and the number of records of the topic at the time of the count.
+    /// The topic's `(high watermark, number of records)` when the backlog was counted.
     pub topic: (u64, u64),
 }
 

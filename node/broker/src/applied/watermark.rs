@@ -50,7 +50,8 @@ impl Watermarks {
         }
     }
 
-    /// Notifies the readers whose patterns match one of the `records` of the entry `log_index`, or a topic that has `grown` by it.
+    /// Notifies the pattern readers of the entry `log_index`. Patterns are matched against the entry's `records` and
+    /// against `grown`, the topics that got new records.
     pub(crate) fn touch_patterns<'a>(
         &self,
         log_index: u64,
@@ -96,7 +97,7 @@ impl Watermarks {
         }
     }
 
-    /// Tells the readers of keys the offsets of the stored `records` that have these keys.
+    /// For each stored record with a key, passes the record's offset to the readers that follow that key.
     pub(crate) fn touch_keys(&self, records: &[Record], outcomes: &[PublishOutcome]) {
         let roots = &self.patterns.lock().roots;
         if !matches!(roots.last_key_value(), Some((Scope::Keys(_), _))) {
@@ -127,7 +128,8 @@ impl Watermarks {
         self.applied.send_replace(log_index);
     }
 
-    /// Notifies the receivers of [`Self::background_work`] if `state` has any.
+    /// Notifies the receivers of [`Self::background_work`] if `state` has work for them, or if a stream or NATS
+    /// consumer has changed.
     pub(crate) fn note_background_work(&self, state: &State) {
         let (streams, consumers) = (&state.streams, &state.consumers);
         let revisions = Some([streams.streams_revision, streams.consumers_revision]);
@@ -138,8 +140,9 @@ impl Watermarks {
             .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
     }
 
-    /// Like [`Self::applied`], but only for entries that change a stream or a NATS consumer, or leave a dead letter, a
-    /// leader task or a push consumer to serve. Waking a task for every entry would slow each commit.
+    /// Like [`Self::applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or work
+    /// is waiting (a dead letter, a leader task or a push consumer). Waking a task for every entry would slow each
+    /// commit.
     pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
         self.background_work.subscribe()
     }

@@ -18,8 +18,8 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 const PUBLISH_BYTES: usize = 256 << 20;
 /// Reservations for publishes are rounded up to a multiple of this size, in bytes.
 const UNIT_BYTES: usize = 1 << 10;
-/// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait.
-/// With a limit of messages above the default, they are fewer in proportion.
+/// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait. If the
+/// maximum message size is above its default, this number shrinks in proportion.
 pub const LARGE_INPUTS: usize = 128;
 /// Maximum total size of all order buffers, in bytes. In these buffers, subscriptions with `--order` hold records back
 /// to sort them. Above this limit, the earliest records are delivered before their holding time ends.

@@ -32,16 +32,15 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
 /// messages, so that they never queue behind a crowd of large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// While the waiting output leaves this much room for reads, no client is disconnected. Any shortage then comes only from
-/// reservations.
+/// A waiting read disconnects no client while the queued output leaves this much memory for reads. In that case, memory
+/// is short only because other reads have reserved it.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A client's connection with the output that waits for it.
 pub trait Holder: Send + Sync {
-    /// Returns the size of the waiting output, and the time since which the client has taken none. Returns `None` if
-    /// nothing waits.
+    /// Returns `(bytes of waiting output, when the client last read)`. Returns `None` if nothing waits.
     fn waiting(&self) -> Option<(usize, Instant)>;
 
     /// Ends the connection. Its output stops counting at once.
@@ -50,14 +49,14 @@ pub trait Holder: Send + Sync {
 
 /// The budget of one node.
 pub struct OutputBudget {
-    /// [`Counters::output_bytes`] is the total.
+    /// The node's counters. [`Counters::output_bytes`] holds the total size of the waiting output.
     pub counters: Arc<Counters>,
     /// The memory that is reserved for pages that are being read. Most of it is never used, so it only delays other reads.
     reserved: AtomicUsize,
-    /// What one read reserves.
+    /// The number of bytes that each read reserves.
     read_bytes: AtomicUsize,
     holders: Mutex<Vec<Weak<dyn Holder>>>,
-    /// Those who wait for memory take turns. Only the first of them watches the total.
+    /// Queues the readers that wait for memory. Only the holder of the permit checks for free memory.
     turn: Semaphore,
     released: Notify,
 }
@@ -80,8 +79,8 @@ impl OutputBudget {
         }
     }
 
-    /// Makes reads reserve enough for a message of this size and its line. They never reserve less again, because such
-    /// messages stay stored.
+    /// Raises the reservation of each read, so that it fits a message of `bytes` and the formatted line. The
+    /// reservation never shrinks, because large messages remain in the log.
     pub fn expect_messages(&self, bytes: usize) {
         self.read_bytes.fetch_max(2 * bytes, Relaxed);
     }
@@ -149,7 +148,7 @@ impl OutputBudget {
         self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
     }
 
-    /// Reserves `bytes` if there is room. A large page must not overtake those that wait.
+    /// Reserves `bytes` if there is room. A large page must not overtake readers that already wait for memory.
     fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
         if is_small {
             self.try_add(bytes, MAX_BYTES)
@@ -172,14 +171,14 @@ impl OutputBudget {
                     now + PATIENCE
                 };
             } else {
-                // Both outcomes lead to another attempt.
+                // Try again after a release of memory, and also after the timeout.
                 drop(timeout_at(next_search, pin!(self.released.notified())).await);
             }
         }
     }
 
-    /// Disconnects the client that has not read for the longest time, if that is long enough. Returns the earliest time
-    /// at which another one can follow.
+    /// Disconnects the client that has not read for the longest time, if it has stalled for at least `PATIENCE`.
+    /// Returns the earliest time at which the next client could be disconnected.
     fn disconnect_stalled(&self, now: Instant) -> Instant {
         match self.waiting().min_by_key(|(.., since)| *since) {
             Some((stalled, _, since)) if since + PATIENCE <= now => {

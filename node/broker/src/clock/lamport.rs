@@ -70,7 +70,7 @@ struct Shared {
     is_late: AtomicBool,
     /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
     has_reserved_space: Mutex<bool>,
-    /// Whether the start has corrected a flipped bit, which [`Lamport::scrub`] has not reported yet.
+    /// Whether a flipped bit was corrected at startup, and [`Lamport::scrub`] has yet to report that.
     was_damaged: AtomicBool,
     reserver: Mutex<Reserver>,
     /// `work` wakes the background thread. `done` wakes the callers that wait for a ceiling.
@@ -176,7 +176,7 @@ impl Lamport {
         let mut has_reserved_space = shared.has_reserved_space.lock();
         let ceiling = shared.ceiling.load(Acquire);
         let stored = shared.files.read(&shared.path).ok().flatten();
-        // A write that has failed may have left a higher ceiling.
+        // Only a lower or unreadable ceiling is damage. A failed write may have left a higher one.
         let is_damaged = stored.and_then(|bytes| parse(&bytes).ok()) < Some(ceiling);
         if is_damaged {
             shared.write(ceiling, &mut has_reserved_space)?;

@@ -4,8 +4,8 @@
 //! requests of other nodes with [`DISK_HANGS`], and holds back the engine's messages. To Raft, this looks like a network
 //! partition.
 //!
-//! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. It then goes on
-//! sending heartbeats, so that a stall of shared storage costs no election.
+//! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. In that
+//! case the leader keeps sending heartbeats, so that a stall of shared storage costs no election.
 
 mod judge;
 
@@ -34,7 +34,7 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_millis(250);
-/// After this time, the other nodes have also noticed a stall that began at the same moment.
+/// The time that other nodes need to notice a stall of their own disks, if all disks stalled at once.
 const NOTICED_BY_ALL: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
 
 impl Replica {
@@ -62,7 +62,7 @@ pub(crate) async fn watch(
     loop {
         tokio::select! {
             biased;
-            // A failed write stops the node.
+            // The probe's result can be ignored here, because a failed write stops the node.
             _ = &mut probe => {
                 judge.probe_ended(replica.ran());
                 continue;

@@ -82,7 +82,8 @@ pub fn force(
         .cloned()
         .collect();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
-    // An option that was left in the command must not keep the others from repairing this node.
+    // If the option was merely left over from an earlier start, only warn. The node must start, so that the others can
+    // repair it.
     let is_cut = match give_up_damage(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");

@@ -1,9 +1,9 @@
 //! Repairs damage in this node's log with the copies of other nodes, as in Alagappan and others, "Protocol-Aware Recovery
 //! for Consensus-Based Storage" (FAST 2018).
 //!
-//! This file repairs an open log, and [`at_start`] one that does not open. [`scrubber`] finds damage before a reader
-//! does. [`lost_tail`] handles damage that cannot be told from an interrupted write. [`files`] repairs all other files of a
-//! node, and [`cut`] copies the snapshot of another one.
+//! This file repairs an open log, and [`at_start`] repairs a log that fails to open. [`scrubber`] finds damage before a
+//! reader does. [`lost_tail`] handles damage that cannot be told from an interrupted write. [`files`] repairs all other
+//! files of a node, and [`cut`] copies another node's snapshot.
 
 pub(crate) mod at_start;
 pub(crate) mod copies;
@@ -40,7 +40,7 @@ const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Repairs {
     status: Mutex<StorageStatus>,
-    /// Why each of the damaged files beside the log's segments is not repaired yet.
+    /// For each damaged file other than a log segment, the reason why it is not repaired yet.
     files: Mutex<BTreeMap<files::Part, String>>,
 }
 
@@ -95,7 +95,7 @@ fn describe(entries: &Range<u64>) -> String {
 /// Why a gap is not filled.
 struct Unrepaired {
     reason: String,
-    /// Whether nothing can be committed for as long as this node leads, and the others can elect a leader without it.
+    /// Whether this leader's damage blocks all commits, although the other nodes could elect a leader without it.
     blocks_cluster: bool,
 }
 
@@ -140,7 +140,8 @@ pub(crate) async fn run(
             repairs.wait(&format!("{damage}; {reason}"));
             leads_since = leads(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
             let is_due = leads_since.is_some_and(|since| since.elapsed() >= HANDOVER_AFTER);
-            // Nodes that all have this damage must not pass leadership around for ever.
+            // Hand over only once, unless commits are blocked. Otherwise nodes with the same damage would pass
+            // leadership around for ever.
             if is_due && (blocks_cluster || !has_handed_over) {
                 (has_handed_over, has_tried) = (true, true);
                 // After a timeout, this node still leads.

@@ -1,5 +1,5 @@
-//! Remembers the newest grants of the consumer tasks on other nodes. A node that cannot apply its own request asks the
-//! leader for them, and returns them unsent.
+//! Remembers which records were recently granted to consumer tasks on other nodes. A node that cannot apply its own
+//! request asks the leader for these grants, so that it can give the records back unsent.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use wiber_state::{Delivery, Grant};
 
 use super::mailbox_of;
 
-/// The maximum total weight of the remembered results, which is about 6 MB. Beyond it, the oldest are forgotten, and
-/// their nodes must apply them to learn the grants.
+/// The maximum total weight of the remembered results, which is about 6 MB. Above this weight, the oldest results are
+/// forgotten. Their nodes then learn the grants only by applying the log.
 const MAX_WEIGHT: usize = 1 << 18;
-/// A node asks within seconds. Without this limit, the results of ended tasks would pile up for hours.
+/// Older results are forgotten, because a node that needs a result asks within seconds. Without this limit, the results
+/// of ended tasks would pile up for hours.
 const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct Recent {
-    /// The key in `by_age` of each mailbox's newest result. A task waits for one result at a time.
+    /// Maps a mailbox to the `by_age` key of its newest result. A task waits for one result at a time.
     newest: BTreeMap<u64, u64>,
     /// The time, the receiver and the grants of each result, oldest first.
     by_age: BTreeMap<u64, (u64, u64, Vec<Grant>)>,
@@ -23,7 +24,7 @@ pub(super) struct Recent {
     weight: usize,
 }
 
-/// Returns the memory use of a result, in grants.
+/// Estimates the memory of a result. The unit is the size of one grant.
 fn weight(grants: &[Grant]) -> usize {
     grants.len() + 8
 }

@@ -19,12 +19,13 @@ use crate::observe::counters::Counters;
 pub(super) const READ_BYTES: usize = 2 << 20;
 /// A connection reads no further page ahead while it holds this much.
 const AHEAD_BYTES: usize = 8 << 20;
-/// Above this total, a connection reads its next page only when the client has taken the others.
+/// While the output of all clients exceeds this size, a connection reads a page only after its client has received all
+/// earlier pages.
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// A client whose last output was smaller counts as a reader of small pages.
 const SMALL_BYTES: usize = 256 << 10;
-/// The extra time before a disconnection, for output that waits for the node and not for the client. The time is limited,
-/// because the node may be busy with an answer that waits for the memory of this very output.
+/// The extra time before a client is disconnected, if the node itself delays the output. The time is limited to break a
+/// deadlock: the node may be preparing an answer that needs the memory of that output.
 const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
@@ -40,7 +41,7 @@ struct Held {
     bytes: usize,
     /// The number of pages that are being read.
     reads: usize,
-    /// Whether output waits for the client, and not for the node.
+    /// Whether the node is writing to the client, so that any delay is the client's fault.
     is_writing: bool,
     /// When the client last took its output, or when the account was last empty.
     since: Instant,
@@ -110,7 +111,7 @@ impl Account {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
             return self.room_for_answer(0).await;
         }
-        // The box keeps this wait out of the memory of every subscription.
+        // Box the wait, so that it does not enlarge the future of every subscription.
         Box::pin(async {
             let _turn = self.turn.acquire().await;
             while !self.may_read_ahead() {

@@ -114,7 +114,7 @@ async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     while next < end {
         // An entry that cannot be read cannot be compared.
         let stored = log.stored(next, end, APPEND_BYTES).await.ok()?;
-        // Retention has deleted the entries in the meantime.
+        // The read returns nothing if retention has deleted the entries in the meantime.
         next = stored.last()?.index + 1;
         for entry in stored {
             let at = usize::try_from(entry.index - first).ok()?;

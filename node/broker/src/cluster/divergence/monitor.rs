@@ -25,7 +25,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed comparison, for example because the other node is still starting.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two attempts to find out which history is that of a majority.
+/// The pause between two attempts to find out which of the conflicting logs a majority has.
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of questions that look for the first difference. Four are enough for 2^32 entries.
 const MAX_ROUNDS: usize = 8;
@@ -82,8 +82,8 @@ enum CompareError {
     Engine(#[from] crate::raft::EngineError),
 }
 
-/// Compares the logs and stores the result, which admits messages to the member on this connection. Does nothing if the
-/// member is not connected.
+/// Compares the logs and stores the result. Raft messages are sent on a connection only after such a comparison. Does
+/// nothing if the member is not connected.
 async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareError> {
     let Some(connected) = link.connected() else {
         return Ok(());
@@ -96,7 +96,7 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
         (None, histories.agreement(id).unwrap_or(unknown))
     };
     if histories.connection(id) != Some(connected.number) && replica.raft.state(|state| state.is_leader()) {
-        // The member may have restarted with an older data folder.
+        // Let the engine accept that the member's log has shrunk: it may have restarted with an older data folder.
         replica.raft.allow_lost_entries(id).await?;
     }
     let comparison = Comparison {
@@ -245,7 +245,7 @@ pub(super) async fn mark_of(replica: &Replica, id: RaftId, at: LogId) -> Option<
     complete.next().map(from_message)
 }
 
-/// Decides whether this node goes on, whenever the comparisons change. Never returns.
+/// Decides whether this node stays in service, each time the comparisons change. Never returns.
 async fn judge(replica: &Replica) {
     let histories = &replica.histories;
     let mut compared = histories.compared.subscribe();
@@ -253,7 +253,7 @@ async fn judge(replica: &Replica) {
     loop {
         let mut now = judged(replica);
         if matches!(now, Standing::Undecided(_)) {
-            // The comparisons with the other members may be older than the first difference.
+            // Compare with all members again, because their results may predate the conflict.
             let members = replica.other_members();
             let looks = members
                 .iter()
@@ -275,7 +275,7 @@ async fn judge(replica: &Replica) {
     }
 }
 
-/// Makes this node go on or go out of service, and reports why.
+/// Puts this node in or out of service according to `standing`, and logs why.
 async fn conclude(replica: &Replica, standing: &Standing) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {

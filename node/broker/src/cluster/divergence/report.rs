@@ -19,7 +19,7 @@ const WAYS_OUT: &str = "To make this node's history the cluster's: stop all node
     --rebuild, which sets its folder aside and deletes nothing";
 
 impl Histories {
-    /// Returns the member that has committed an entry which this node lacks, and a text about that.
+    /// If this node lacks an entry that another member has committed, returns that member and a description.
     pub(crate) fn lacks_entry_of(&self) -> Option<(RaftId, String)> {
         let (entry, member) = self.known_committed()?;
         (!self.log.has(entry)).then(|| (member, self.lacks(entry, member)))

@@ -1,14 +1,15 @@
-//! Decides whether a disk hangs. Does no I/O and reads no clock: all times are those in which the process has run.
+//! Decides whether a disk hangs. Does no I/O and reads no clock: the caller passes running time, which excludes pauses
+//! of the process.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::platform::disk_calls::Call;
 
-/// After this time without a flush, the disk is tested with one.
+/// After this time without a flush, the node tests the disk with an extra flush, called a probe.
 pub(super) const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// A single call may take this multiple of the limit for flushes, because reads and the index compete for a busy disk.
+/// A single disk call may take this many times as long as a flush, because reads and the index compete for a busy disk.
 const LIMITS_PER_CALL: u32 = 2;
-/// A large call gets another second for each this many bytes.
+/// The slowest accepted throughput. A call's timeout grows by its size divided by this rate.
 const SLOWEST_BYTES_PER_S: u64 = 4 << 20;
 
 /// What a node sees of its disk at one moment.
@@ -29,7 +30,7 @@ pub(super) struct Judge {
     limit: Duration,
     last_flush: u64,
     flushed_at: Duration,
-    /// When the log last waited for no flush.
+    /// The last time at which the log was not waiting for a flush.
     idle_at: Duration,
     /// When the unanswered probe began.
     probed_at: Option<Duration>,
@@ -58,7 +59,8 @@ impl Judge {
         }
     }
 
-    /// Returns whether the caller must begin a probe, and call [`Self::probe_ended`] after it.
+    /// Updates `hangs` and `stalled`. If it returns true, the caller must run a probe and then call
+    /// [`Self::probe_ended`].
     pub(super) fn look(&mut self, look: &Look, now: Duration) -> bool {
         if std::mem::replace(&mut self.last_flush, look.last_flush) != look.last_flush {
             self.flushed_at = now;

@@ -165,7 +165,7 @@ async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) ->
     if !has_longest_log && another_leads(replica, newest_term).await {
         return true;
     }
-    // A silent leader may have been heard again during these waits.
+    // Give up if the suspected leader has sent a message since this campaign began.
     let silence = replica
         .leader_silence()
         .filter(|_| matches!(cause, ElectionCause::Silent { .. }));
@@ -229,8 +229,8 @@ async fn comes_true(replica: &Replica, condition: impl Fn(RaftState<'_>) -> bool
     )
 }
 
-/// Answers another voter that asks whether the leader is lost. Agrees if this node has lost the leader too, and if its
-/// last log entry is not newer than the other voter's: the term counts first, then the index.
+/// Answers another voter that asks whether the leader is lost. Agrees if this node has lost the leader too, and if the
+/// asking voter's log is at least as new as this node's. Logs are compared by last term, then by last index.
 pub(crate) async fn answer(replica: &Replica, request: &VoteRequest) -> VoteReply {
     let is_leader_lost = match replica.followed() {
         Leader::Own { .. } => false,

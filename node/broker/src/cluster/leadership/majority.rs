@@ -18,8 +18,9 @@ use crate::{replica::Replica, rpc::names::Names};
 
 /// The loss of the majority is reported after this many heartbeats without a lease.
 const REPORTED_AFTER_HEARTBEATS: u32 = 2;
-/// The length of a pause, in longest election timeouts. The other voters first wait for the end of the lease, then for
-/// an election timeout, and need time for the election. A voter with a shorter log tries in vain first.
+/// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The other voters first
+/// wait for the end of the lease, then for an election timeout, and need time for the election. A voter with a shorter
+/// log tries in vain first.
 const PAUSE_TIMEOUTS: u32 = 4;
 
 /// Which voters have answered this leader within its lease.

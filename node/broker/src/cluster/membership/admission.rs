@@ -56,7 +56,8 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // A learner gives way to a voter that returns, but not to another learner.
+        // A running voter with this name always counts as a rival. A running learner counts only if the joining node's
+        // Raft id is not in the membership.
         let is_rival = |known: &Known<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

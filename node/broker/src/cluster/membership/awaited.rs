@@ -1,5 +1,5 @@
-//! Notes when a node joins that was left out when the cluster was formed. Such a node joins without a request of an
-//! operator, but only once: if it is removed later, it must not come back by itself.
+//! Records the first join of each *awaited* node: a node that was left out when the cluster was formed. An awaited node
+//! joins without a request of an operator, but only once: if it is removed later, it must not come back by itself.
 
 use std::{sync::Arc, time::Duration};
 

@@ -220,8 +220,8 @@ impl Discovery {
         JoinAnswer::None
     }
 
-    /// Asks the nodes in `answers` whose cluster is `wanted` to let this node join, one after the other, until a leader
-    /// has answered. Some know no leader, for example because they were removed and still run.
+    /// Sends a join request to each node in `answers` whose cluster passes `wanted`, until a leader answers. One node
+    /// is not enough: it may know no leader, for example because it was removed.
     async fn ask_each(
         &self,
         answers: Vec<(Member, Option<ProbeReply>)>,
@@ -242,7 +242,8 @@ impl Discovery {
     /// Asks the members of this node's cluster, one after the other, to make this node a voter, until the leader has
     /// answered. A node that already is a voter can ask, too: then nothing changes.
     ///
-    /// `members` are the last known members. `cluster.yaml` can lack them all, if the whole cluster was replaced.
+    /// `members` are the last known members. They are asked too, because `cluster.yaml` may list none of them after all
+    /// nodes were replaced.
     pub(crate) async fn ask_again(&self, mut members: Vec<Member>) -> JoinAnswer {
         members.retain(|member| self.configured.iter().all(|known| known.name != member.name));
         members.extend(self.configured.iter().cloned());
@@ -262,7 +263,7 @@ impl Discovery {
     fn report(&self, step: &Step) {
         match step {
             Step::Conflict { reason } => *self.refused.lock() = Some(reason.clone()),
-            // Each answer to a request to join replaces the reason.
+            // Keep the refusal here. The answer to the join request updates it.
             Step::Join { .. } => {}
             _ => *self.refused.lock() = None,
         }

@@ -132,7 +132,8 @@ impl Joining {
         JoinReply::Accepted(formed)
     }
 
-    /// Removes a refused node that is a learner beside the voter of its name. Otherwise it would stay a learner for ever.
+    /// Removes a refused node from the membership if it is a learner and a voter has the same name. Otherwise it would
+    /// stay a learner for ever.
     fn dismiss(&self, replica: Arc<Replica>, join: &JoinRequest) {
         let (id, name) = (join.raft_id, join.member.name.clone());
         let known = replica.raft.state(|state| {

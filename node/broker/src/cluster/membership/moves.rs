@@ -4,9 +4,9 @@
 //! Nodes find each other without these addresses (see [`crate::rpc::addresses`]). But clients, the gateway and nodes of
 //! the first release read them.
 //!
-//! A copy of a whole cluster has moved, too. Its `cluster.yaml` may lack a member, which then has the address of the
-//! original. So if all members that answer have moved, nothing is stored until the addresses of all are known. Otherwise,
-//! the copy would look like a cluster that never moved, and connect to the original.
+//! A copy of a whole cluster also has new addresses. If the copy's `cluster.yaml` omits a member, that member's stored
+//! address still points to the original cluster. So if every answering member has moved, the leader stores nothing
+//! until it knows all addresses. Otherwise the copy would seem never to have moved, and would connect to the original.
 
 use std::{sync::Arc, time::Duration};
 
@@ -54,8 +54,8 @@ pub(crate) fn check_own(replica: &Replica, own: &Member) {
     }
 }
 
-/// Returns the members whose stored address must be replaced, with both addresses. `members` contains the address at
-/// which each member was found, if it was.
+/// Returns the members whose stored address must be replaced. Input and result are `(id, stored address, actual
+/// address)`. The actual address is `None` if the member was not found.
 fn changed(members: Vec<(RaftId, Member, Option<Member>)>) -> Vec<(RaftId, Member, Member)> {
     let are_all_found = members.iter().all(|(_, _, found)| found.is_some());
     let mut found = members

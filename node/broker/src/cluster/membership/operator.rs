@@ -36,10 +36,10 @@ use crate::{
 /// How long a request waits for the new member to be started and to copy the log. The member can still complete its join
 /// after that.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
-/// A change that has waited this long for a node that does not ask to join gives way to another change.
+/// If the new node has not asked to join within this time, another requested change may replace the waiting change.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
-/// How long a request waits for anything else that prevents it: another change that is not complete, or members that do
-/// not answer.
+/// How long a request waits for an obstacle to clear: another change that is not complete, or members that do not
+/// answer.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const UNFINISHED: &str = "a change of the members is not complete: it needs a majority of the old and of the new voters; start \
@@ -85,9 +85,9 @@ impl CurrentRequest {
 
     /// Opens a request, which ends when the returned value is dropped. A repeated request shares the change.
     ///
-    /// Only one change can be requested at a time. But a change that waits for a node is cancelled by the removal of this
-    /// node, and gives way to any other change if the node has not asked to join for [`GIVE_WAY_AFTER`]. `has_joined`
-    /// returns whether a node with this name is a member or copies the log.
+    /// Only one change can be requested at a time. A change that waits for a new node can be replaced in two ways. A
+    /// request to remove that node replaces it at once. Any other request replaces it if the node has not asked to join
+    /// for [`GIVE_WAY_AFTER`]. `has_joined` returns whether a node with this name is a member or copies the log.
     fn open(
         &self,
         requested: Requested,
@@ -270,7 +270,7 @@ impl Operator {
         if !*is_begun && (is_cut_off || !situation.has_majority()) {
             return Err(ChangeError::NoMajority);
         }
-        // Another node probably leads.
+        // The majority was lost after the change began, so another node probably leads now.
         if is_cut_off {
             return Err(ChangeError::NotLeader);
         }
@@ -323,7 +323,7 @@ impl Operator {
 enum Progress {
     Done,
     Step,
-    /// The change cannot go on now. The request fails with this reason if that does not change within this time.
+    /// The change cannot continue now: `(reason, timeout)`. If it stays blocked for the timeout, the request fails.
     Blocked(String, Duration),
 }
 

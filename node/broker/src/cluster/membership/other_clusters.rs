@@ -34,7 +34,7 @@ impl OtherClusters {
     pub(crate) async fn run(self) {
         let mut links = Vec::new();
         loop {
-            // The links stay open as long as this node needs them.
+            // Keep the links between rounds, so that their connections stay open.
             links = self.look(links).await;
             tokio::time::sleep(PAUSE).await;
         }
@@ -48,7 +48,8 @@ impl OtherClusters {
         }
     }
 
-    /// Decides with the clusters of the nodes that answer. Returns the links to them. Uses the `open` links again.
+    /// Checks which clusters the other nodes belong to, and puts this node in or out of service. Reuses the `open`
+    /// links, and returns the links for the next round.
     async fn look(&self, open: Vec<Link>) -> Vec<Link> {
         let links = self.links();
         drop(open);
@@ -72,7 +73,8 @@ impl OtherClusters {
         covered * 2 > self.configured.len()
     }
 
-    /// Returns links to the other nodes in `cluster.yaml`. There are none if this node's cluster goes on in any case.
+    /// Returns links to the other nodes in `cluster.yaml`. Returns none if no check is needed, because this cluster has
+    /// a leader and most of the configured nodes.
     fn links(&self) -> Vec<Link> {
         let is_led = || self.replica.hears_leader() || matches!(self.replica.leader(), Leader::Own { .. });
         if self.is_most_of_config() && is_led() {
@@ -89,7 +91,7 @@ impl OtherClusters {
         let found = links.iter().filter_map(|link| {
             let connected = link.connected()?;
             let hello = connected.hello.as_ref()?;
-            // A node that was blank when it connected has joined this cluster since.
+            // A member belongs to this cluster even if its hello names none: it may have joined after it connected.
             let is_member = self
                 .replica
                 .raft

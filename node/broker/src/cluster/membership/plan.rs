@@ -80,7 +80,7 @@ pub(crate) enum Refusal {
     /// The name of the new member differs from that of another node only in upper and lower case.
     #[error("{0}")]
     SimilarName(String),
-    /// The cluster could not decide anything afterwards.
+    /// After the change, the cluster would have no working majority.
     #[error("{0}")]
     Unsafe(String),
 }
@@ -93,7 +93,7 @@ pub(crate) fn next_step(change: &Change, is_begun: bool, now: &Situation) -> Res
         Change::Add { id } if is_voter(id) => Ok(Step::Done),
         Change::Add { id } => now.check_name(id).map(|()| Step::AwaitJoin),
         Change::Remove { id } => remove(id, is_begun, now),
-        // The new member takes over the vote when it joins. Only a leader that is replaced must still go after that.
+        // The join of the new member normally removes the old one. A replaced leader needs this separate removal.
         Change::Replace { id, with } if is_voter(with) && is_begun => remove(id, true, now),
         Change::Replace { id, with } if is_voter(with) => match remove(id, false, now) {
             // The request was repeated after the change was complete.
@@ -149,8 +149,8 @@ fn remove(name: &str, is_begun: bool, now: &Situation) -> Result<Step, Refusal> 
     Ok(Step::SetVoters(rest))
 }
 
-/// Returns an error if the voters `rest`, which remain without the member `name`, have no majority that could commit
-/// entries: its voters must answer, and have the log. Otherwise the cluster would take no messages after the change.
+/// Checks that the cluster can still commit after `name` is removed. A majority of the remaining voters, `rest`, must
+/// answer and have caught up with the log.
 fn check_majority(name: &str, rest: &BTreeSet<RaftId>, now: &Situation) -> Result<(), Refusal> {
     if rest.is_empty() {
         return Err(Refusal::Unsafe(format!(

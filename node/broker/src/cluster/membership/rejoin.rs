@@ -15,7 +15,8 @@ use crate::{
 
 /// The pause between two join requests.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A leader without a majority asks after this time. If it was removed meanwhile, no other node tells it of a newer term.
+/// A leader without a majority sends a join request after this time. If it was removed meanwhile, no other node tells
+/// it of a newer term.
 const DESERTED_AFTER: Duration = Duration::from_secs(5);
 
 /// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns

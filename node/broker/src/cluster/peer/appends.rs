@@ -59,7 +59,8 @@ async fn run_stream(
                 return Some(());
             }
             let accepted = accepted_entries(replica, &append);
-            // The leader sends a snapshot only when the engine has told it where this log ends.
+            // A probe is an append that begins beyond the end of this log. The engine must answer it even on a full
+            // disk, because the leader sends a snapshot only after it learns where this log ends.
             let is_probe = || {
                 waiting.is_empty()
                     && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)

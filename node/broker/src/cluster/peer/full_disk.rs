@@ -4,7 +4,8 @@
 //! a retention decision, or the first entry of a leader's term. Without them, strong reads would fail, and retention could
 //! not free disk space. A log has no gaps, so the follower also needs the records before such an entry.
 //!
-//! Copies of records count as records. While the leader itself refuses new records, [`crate::write::disk_space`] allows more.
+//! The chunks that cleaning writes count as records. While the leader itself refuses new records,
+//! [`crate::write::disk_space`] allows more.
 
 use wiber_protocol::{
     entry::{Entry, EntryKind},
@@ -19,7 +20,7 @@ const RESERVE_DIVISOR: u64 = 4;
 /// Appends up to this size need no reserved space, because truncating the log frees the reserve. Such an append usually
 /// fits into the file's last block. Otherwise the log's writer waits for free space.
 const SMALL_APPEND_BYTES: u64 = 256;
-/// Records that a new leader has inherited are accepted only while this much reserved space is left.
+/// Uncommitted records from earlier terms are accepted only while this much reserved space is left.
 const MIN_SPARE_BYTES: u64 = 2 * UNFLUSHED_BYTES;
 
 /// Returns how many entries of `append` to accept, counted from the first one. `spare_bytes` is the reserved disk space
@@ -30,7 +31,8 @@ pub(super) fn accepted_entries(
     is_stored: impl Fn(LogId) -> bool,
 ) -> usize {
     let max_new_bytes = (spare_bytes / RESERVE_DIVISOR).max(SMALL_APPEND_BYTES);
-    // The leader's first entry follows the uncommitted entries of earlier terms, though perhaps in a later append.
+    // A new leader inherits the uncommitted entries of earlier terms. This node needs them before it can store the
+    // leader's first entry, which may come in a later append.
     let is_inherited = |id: LogId| {
         id.term < append.vote.term && append.leader_commit.is_none_or(|commit| id.index > commit.index)
     };

@@ -97,7 +97,8 @@ impl Handlers {
     async fn introduce(&self, hello: Hello) -> Response {
         let own_cluster = self.local.identity.ids().0;
         let Some(replica) = self.replica.get() else {
-            // This node is still starting and does not know the members yet. A peer says its address once per connection.
+            // This node is still starting and does not know the members yet. Remember the address anyway, because a
+            // peer sends it only once per connection.
             if own_cluster.is_none() || hello.cluster.is_none() || hello.cluster == own_cluster {
                 self.links.addresses.note(hello.raft_id, hello.member);
             }
@@ -144,7 +145,8 @@ impl Handlers {
         }
         match request {
             Request::Heartbeat(append) => heartbeat(replica, append, from).await,
-            // The candidate lacks a committed entry, even if this node lacks it, too.
+            // Deny the vote if the candidate lacks an entry that is known to be committed, even if this node lacks it
+            // too.
             Request::Vote(vote) if replica.histories.outranks(vote.last) => {
                 Ok(Response::Vote(denied(replica, own_vote)))
             }
@@ -312,7 +314,8 @@ pub(crate) fn forward(
     }
 }
 
-/// Returns `None` if the request is invalid, or its node is no member.
+/// Stores a request that the member `from` has sent in advance, and returns whether it was kept. `None` if the request
+/// is invalid or `from` is not a member.
 fn keep_advance(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
     let record = Batch::decode(request.records).ok()?.records.pop()?;
     let link = replica

@@ -189,7 +189,7 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
         let target = header.target.unwrap_or(RaftId(0));
         return Some(format!("the frame is for {target}, this node is {own}"));
     }
-    // Nodes whose logs are damaged in different places repair each other before they start.
+    // A starting node still answers repair requests, so that nodes with damaged logs can repair each other.
     if server.replica.get().is_none() && !matches!(request, Request::Cut { .. } | Request::Entries { .. }) {
         return Some("this node is still starting".to_owned());
     }

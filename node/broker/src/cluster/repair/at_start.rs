@@ -21,7 +21,7 @@ use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 const PAUSE: Duration = Duration::from_millis(100);
 /// Connecting takes a moment, so the first rounds without an answer are not reported.
 const QUIET_ROUNDS: u32 = 5;
-/// The others count as working for this many rounds after their log has grown.
+/// The other nodes count as a working cluster for this many rounds after their log has grown.
 const WORKING_ROUNDS: u32 = 100;
 
 /// What a repair at the start needs.
@@ -92,12 +92,12 @@ impl AtStart<'_> {
     }
 }
 
-/// What the answers of several rounds show.
+/// Tracks whether the other nodes' logs grow between rounds, which shows that they have a leader.
 #[derive(Default)]
 struct Others {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
-    /// For how many more rounds the last growth of that log counts.
+    /// The number of further rounds in which the other nodes count as working.
     rounds_left: u32,
 }
 
@@ -118,7 +118,7 @@ impl Others {
     }
 }
 
-/// Says how to go on without the entry `from`, and lose as little as possible.
+/// Returns advice for the operator on how to continue without the entry `from` and lose the least data.
 fn last_resort(from: u64, answers: &Answers) -> String {
     let longer = answers.last.zip(answers.longest.as_ref());
     match longer.filter(|(last, _)| last.index >= from) {

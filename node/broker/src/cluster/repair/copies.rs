@@ -25,13 +25,13 @@ use crate::{
 pub(super) struct Answers {
     /// The nodes that may have a copy, but did not answer.
     pub(super) silent: Vec<String>,
-    /// Whether a node runs a version that cannot be asked.
+    /// Whether some node's version is too old to send copies.
     pub(super) has_older: bool,
     /// Whether a leader has answered. It has all committed entries.
     pub(super) has_leader: bool,
     /// The newest entry of all nodes that have answered.
     pub(super) last: Option<LogId>,
-    /// The node that has this entry.
+    /// The name of the node whose log ends with `last`.
     pub(super) longest: Option<String>,
 }
 
@@ -49,7 +49,7 @@ impl Answers {
     }
 }
 
-/// One node's part in a repair.
+/// The result of asking one node for a copy.
 enum Offer {
     Patch(Box<Patch>),
     Lacks(EntriesReply),
@@ -147,7 +147,7 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
 /// Answers [`Request::Entries`] from an open log. Fails if this node has the first entry and cannot read it.
 pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, Refusal> {
     let read = replica.log.stored(wanted.start, wanted.end, APPEND_BYTES).await;
-    // Damage in a later entry must not hide the first one.
+    // If the read fails, try the first entry alone: the damage may be in a later entry.
     let read = match read {
         Err(_) => {
             replica

@@ -32,7 +32,8 @@ struct Fetched {
     bytes: Bytes,
 }
 
-/// Returns `None` if the member does not answer, runs a version that cannot be asked, or has no intact snapshot.
+/// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version that
+/// cannot be asked, or has no intact snapshot.
 async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
     let link = links.to(member);
     let target = link
@@ -67,7 +68,8 @@ async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetc
 /// Repairs the snapshot of a running node. Returns whether another node had one that fits.
 pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
     for (_, member) in replica.other_members() {
-        // A later cut would delete entries that this node still reads, or the only copies of their records on this disk.
+        // Accept only a snapshot at a cut that this node has reached. A later cut would delete entries that this node
+        // still reads, or records whose copies are not on this disk yet.
         let fits = |copy: &Fetched| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =
@@ -126,7 +128,7 @@ impl AtStart<'_> {
                 self.repairs.end_wait();
                 return Ok(());
             }
-            // Connecting takes a moment.
+            // Do not report the first rounds, because connecting takes a moment.
             if pause > 8 * FIRST_PAUSE {
                 self.repairs.wait(&format!(
                     "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD}. \

@@ -1,4 +1,4 @@
-//! Scrubs and repairs everything that a start reads beside the log's segments.
+//! Checks and repairs all files that a node reads at startup, except the log's segments.
 //!
 //! A running node knows what each small file must contain, and writes it again. An index segment is rebuilt from the log.
 //! The snapshot has a spare copy, and if that is damaged too, comes from another node.
@@ -90,7 +90,7 @@ impl Files {
             .collect()
     }
 
-    /// Checks and repairs a part. Returns how many bytes of the index that has read.
+    /// Checks and repairs `part`. Returns the number of index bytes that were read.
     pub(super) async fn scrub(&self, part: Part) -> u64 {
         if mutant::is_broken(Mutant::FilesNotScrubbed) {
             return 0;
@@ -145,7 +145,8 @@ impl Files {
     }
 
     async fn scrub_small(&self) -> io::Result<()> {
-        // This fails for good if the folder was emptied or unmounted. An identity without its log would block the next start.
+        // Check the log's files first, and stop if that fails: the folder may have been emptied or unmounted. Writing
+        // the identity into a folder without a log would block the next start.
         let in_log = match self.scrub_beside_segments(None).await {
             Err(error) if !is_full(&error) => return Err(error),
             in_log => in_log,

@@ -83,14 +83,15 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
     let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
     silent.sort();
-    // A log that has lost all entries does not know the members.
+    // Require a known membership. If the log has lost all entries, `silent` is empty only because no members are known.
     if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
         bound.lower_to(ends.values().copied().max().flatten());
     }
     silent
 }
 
-/// Asks for a pre-vote that nobody grants. Nodes of all versions answer it with their last entry.
+/// Learns the member's last entry by sending a pre-vote request that is never granted. All versions answer this
+/// request.
 async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
     let request = Request::PreVote(VoteRequest {
         vote: Vote {

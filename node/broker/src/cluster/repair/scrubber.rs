@@ -11,11 +11,11 @@ use crate::platform::runtime;
 /// The size of one read, and the pause after a read of this size. A pass reads 8 MiB a second.
 const STEP_BYTES: u32 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(125);
-/// The pause between two passes is this multiple of a pass, but at least [`SHORTEST_REST`].
+/// The pause between two passes is this many times the duration of the last pass, but at least [`SHORTEST_REST`].
 const REST_PER_PASS: u32 = 3;
 const SHORTEST_REST: Duration = Duration::from_secs(10);
 
-/// Runs forever.
+/// Checks all files and then the log, rests, and repeats forever.
 pub(crate) async fn run(files: Arc<Files>) {
     let (log, repairs) = (files.replica.log.log(), &files.repairs);
     let mut rest = SHORTEST_REST;
@@ -27,7 +27,7 @@ pub(crate) async fn run(files: Arc<Files>) {
             repairs.status.lock().scrubbed_bytes += bytes;
             sleep(pause_after(bytes)).await;
         }
-        // A pass that followed new entries might never end.
+        // Fix the end now, because a pass that included new entries might never finish.
         let end = log.flushed_index().map_or(0, |last| last + 1);
         // Begin at a random segment. A start does not check old segments, so with a fixed beginning, a node that restarts
         // often would never check some of them.
