@@ -73,8 +73,8 @@ pub struct Session {
 #[derive(Default)]
 struct Memory {
     own_writes: OwnWrites,
-    /// The last check that this node is current. Forked sessions share it, so that thousands of them do not each ask the
-    /// leader.
+    /// The result of the last check that this node has caught up with the leader. Forked sessions share the result, so
+    /// that thousands of them do not each ask the leader.
     confirmation: Arc<Mutex<Option<access::Confirmation>>>,
     /// Counts the unanswered changes of topics and groups: each such change holds a clone.
     open_changes: Arc<()>,
@@ -160,7 +160,7 @@ impl Session {
         self.broker.max_message_bytes()
     }
 
-    /// Returns the limits that the log has for the cluster.
+    /// Returns the cluster's limits, as stored in the replicated log.
     pub fn limits(&self) -> ClusterLimits {
         let replica = self.broker.replica.get();
         replica
@@ -173,7 +173,7 @@ impl Session {
         replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
     }
 
-    /// Returns whether a member prevents the cluster from using this log format.
+    /// Returns whether some node of the cluster prevents the use of the log format `format`.
     pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
         let replica = self.broker.replica.get();
         // Check again after a strong read, because this node may not have applied the switch yet.

@@ -1,5 +1,5 @@
-//! Runs consumer groups before log format 3, so that a rolling upgrade and the way back work as released. Its rules are
-//! frozen.
+//! Runs consumer groups in log formats before 3, so that rolling upgrades and downgrades work with earlier releases.
+//! These rules must not change.
 //!
 //! The leader runs one task for each group that has members ([`task`]). Its [`coordinator`] decides which member gets
 //! which record. The task writes the decision to the log before it delivers the records, so the log counts every
@@ -185,7 +185,7 @@ type Key = (Arc<str>, Arc<str>);
 pub(crate) struct Coordinators {
     running: Mutex<BTreeMap<Key, Running>>,
     idle: Mutex<IdleHistories>,
-    /// The latest term in which this node ran a coordinator, and when the first one in that term started.
+    /// `(latest term in which this node ran a coordinator, start time of that term's first coordinator)`.
     first_start: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -208,8 +208,9 @@ impl Coordinators {
             .map_or(0, |running| running.members.load(Relaxed))
     }
 
-    /// Tells a group's coordinator that acknowledgements of `offsets` are in the queue of this node, the leader of
-    /// `term`. If the coordinator is too busy for this hint, it sees them when they are committed.
+    /// Tells a group's coordinator that this node, the leader of `term`, has queued acknowledgements of `offsets`. The
+    /// hint is dropped if the coordinator is busy. The coordinator then sees the acknowledgements when they are
+    /// committed.
     pub(crate) fn expect_acks(
         &self,
         term: u64,

@@ -1,4 +1,5 @@
-//! Adds to listed jobs what only their records and dead letters know, and searches these for a text.
+//! Completes listed jobs with details from the log: the id, the key, a preview of the body, and a dead letter's error.
+//! Also filters the jobs by a search text.
 
 use wiber_protocol::{
     jobs::{JobList, JobQuery, JobState, LISTED_JOBS, ListedJob, MAX_LISTED_JOBS},
@@ -29,7 +30,8 @@ fn preview(body: &[u8]) -> String {
     }
 }
 
-/// Adds the facts of its record to a job. Returns whether the job has the text to `find`.
+/// Fills in `job` from its `record`. Returns whether the id, key, error or body contains `find`, or true if `find` is
+/// `None`.
 fn describe(job: &mut ListedJob, key: &Key, record: Option<&Record>, find: Option<&str>) -> bool {
     if let Some(record) = record {
         (job.key, job.id) = (record.extras().key.clone(), Some(record.id.clone()));
@@ -49,7 +51,8 @@ fn describe(job: &mut ListedJob, key: &Key, record: Option<&Record>, find: Optio
     })
 }
 
-/// Adds the attempts and the error of a dead letter to its job, and returns its original.
+/// Copies the attempt count and the error from a dead letter into `job`. Returns the original record, rebuilt from the
+/// letter.
 fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Record> {
     let header = |name| letter::header(&dead.record, name);
     job.error = header("dead-error").map(str::to_owned);
@@ -66,7 +69,7 @@ fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Re
         .and_then(|count| count.parse().ok())
         .unwrap_or(0);
     job.at_ms = Some(dead.record.corrected_us / 1_000);
-    // A listing can do without the id and the key.
+    // If the original cannot be rebuilt, the job is listed without its id and key.
     Some(letter::restored(dead, key).ok()??.record)
 }
 
@@ -123,13 +126,14 @@ impl Replica {
             ..Query::new(&topic, Start::AtLeast(offset))
         };
         match self.query(&query, 1).await {
-            // Reading has reported the damage, and the list can do without this letter.
+            // Skip an unreadable letter. The failed read has already reported the damage.
             Err(FetchError::Io(_)) => Ok(None),
             page => Ok(page?.0.pop()),
         }
     }
 
-    /// Lists the jobs of the open dead letters behind the offset `after`, from one step through their topic.
+    /// Lists dead jobs by reading one page of the dead-letter topic after the offset `after`. Skips letters that were
+    /// redriven or dropped.
     pub(super) async fn dead_jobs(
         &self,
         key: &Key,

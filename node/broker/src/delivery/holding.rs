@@ -1,4 +1,4 @@
-//! Extends the jobs of a member on its behalf.
+//! Extends the deadlines of a member's jobs on behalf of its worker.
 //!
 //! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node extends
 //! them for as long as the worker's connection is open.
@@ -23,11 +23,12 @@ use crate::{applied::local_members::LocalMember, replica::Replica};
 /// Number of checks per acknowledgement timeout. A job is extended at every second check, so a quick job costs no log entry.
 const LOOKS_PER_TIMEOUT: u32 = 6;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// A job has the group's acknowledgement timeout to reach its worker, clamped to these limits.
+/// The bounds of the time in which a job must reach its worker. Within these bounds, that time is the group's
+/// acknowledgement timeout.
 const SHORTEST_PATIENCE: Duration = Duration::from_secs(2);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The task that holds the jobs of the member `token`, each for up to `longest`.
+/// The task that keeps extending the jobs of the member `token`, for at most `longest` per job.
 pub(super) struct Holding {
     pub replica: Arc<Replica>,
     pub key: Key,
@@ -43,7 +44,7 @@ struct Seen {
     /// For each delivery, when it was first seen and last extended.
     jobs: BTreeMap<u64, (Instant, Instant)>,
     ack_timeout: Option<Duration>,
-    /// When this task has drained the member, and on which terms that had joined.
+    /// Set while this task has stopped deliveries to the member: `(time of the drain, parameters for joining again)`.
     drained: Option<(Instant, Joiner)>,
 }
 
@@ -80,14 +81,16 @@ impl Holding {
     /// Returns the extensions that are due.
     fn extend(&self, group: &Consumer, member: &Holder, seen: &mut Seen) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
-        // A job keeps the deadline of the old setting until it is extended.
+        // If the acknowledgement timeout has changed, extend at once, because a job keeps its old deadline until it is
+        // extended.
         let is_retimed =
             (seen.ack_timeout.replace(ack_timeout)).is_some_and(|earlier| earlier != ack_timeout);
         let (reader, earlier) = (
             JobReader::new(&self.replica, &self.key, group.id),
             std::mem::take(&mut seen.jobs),
         );
-        // After the timeout of one job, the member gets no new one until it answers for another.
+        // Also extend at once if one of the member's jobs has timed out. The member then gets no new jobs until it
+        // answers, and an extension counts as an answer.
         let is_urgent = is_retimed || member.is_silent();
         let mut actions = Vec::new();
         for grant in group.handouts(member, 0) {
@@ -145,7 +148,8 @@ impl Holding {
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_spoken_since(*since))
         {
-            // The member stays noted as drained until the state shows otherwise, because a post can be dropped.
+            // Keep `seen.drained` set until the state shows that the member has joined again, because the queued `Join`
+            // can be lost.
             Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
                 seen.drained = Some((since, joiner.clone()));
                 vec![WorkAction::Join(joiner)]

@@ -17,7 +17,8 @@ use wiber_state::{
 use super::{ReceiptText, Receipts};
 use crate::{read::fetch::FetchError, replica::Replica};
 
-/// Must run when a page of jobs goes to the client. From then on, their delivery attempts are spent.
+/// A callback that must run when a page of jobs is sent to the client. From then on, the delivery attempts of these
+/// jobs count.
 pub type OnSend = Box<dyn FnOnce() + Send + Sync>;
 
 /// A delivered record.
@@ -51,7 +52,7 @@ impl Job {
     }
 }
 
-/// Makes the jobs of one group.
+/// Turns one group's deliveries into `Job`s by reading their records from the log.
 pub(super) struct JobReader {
     pub replica: Arc<Replica>,
     pub key: Key,
@@ -78,8 +79,9 @@ impl JobReader {
             .filter(|group| group.id == self.consumer)
     }
 
-    /// Reads the first of `grants`, up to about `max_bytes`, and removes them from the list. Gives back the deleted ones,
-    /// and puts off those that this node cannot read. Also returns the reason for that.
+    /// Reads about `max_bytes` of records from the front of `grants`, and removes those grants from the list. Gives a
+    /// job back to the group if its record is deleted, and defers it if the record is unreadable. Returns
+    /// `(jobs, last read error)`.
     pub(super) async fn read(
         &self,
         grants: &mut &[Grant],
@@ -98,7 +100,8 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // A group knows nothing of the steps of a job that has ended meanwhile. So the worker must ask, and is refused.
+                // If the job has ended meanwhile, the group no longer knows whether it has steps. Claim that it has, so
+                // that the worker asks for the steps and is refused.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)

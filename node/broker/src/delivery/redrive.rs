@@ -1,4 +1,5 @@
-//! Finds the dead letters that a redrive or a drop concerns. Groups can share a dead-letter topic, so the headers decide.
+//! Finds the dead letters to redrive or drop. Groups can share a dead-letter topic, so a letter's headers tell which
+//! group it belongs to.
 
 use std::ops::Range;
 
@@ -16,13 +17,15 @@ const STEP_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy)]
 pub(crate) struct Found {
     pub letter: Letter,
-    /// Whether its topic has begun at offset 1 again, so that the original's offset names another record.
+    /// Whether the original's topic has restarted at offset 1 since the letter was written. The letter's `offset` then
+    /// no longer refers to the original.
     pub is_outdated: bool,
 }
 
 impl Replica {
-    /// Reads the group's first dead letters `within` a range, and moves its start behind them. With `named`, which is
-    /// sorted, reads only these offsets. Otherwise leaves out those that are redriven or dropped.
+    /// Reads the next page of the group's dead letters in the range `within`, and advances `within.start` past the
+    /// page. If `named` is given, reads only those offsets, which must be sorted. Otherwise skips letters that were
+    /// already redriven or dropped.
     pub(crate) async fn next_letters(
         &self,
         key: &Key,

@@ -13,17 +13,17 @@ use crate::{
 
 /// A request begins no further step after this time, so that the later commands of its connection wait only briefly.
 const REQUEST_TIME: Duration = Duration::from_millis(400);
-/// One step reads at most this many jobs, and takes no further one at this size.
+/// One step reads at most `STEP_JOBS` jobs, and stops early once it reaches `STEP_BYTES`.
 const STEP_JOBS: usize = 512;
 const STEP_BYTES: u64 = 4 << 20;
 
-/// The jobs that one step has found, each with the position after it, and the position at which the search continues.
+/// `(found jobs, start of the next step)`. Each job comes with the search position just after it.
 type Step = (Vec<(Loaded, SearchPosition)>, Option<SearchPosition>);
 
 fn matches(job: &Loaded, filter: &JobFilter, lower_case: Option<&[u8]>) -> bool {
     let record = &job.view.record;
     let is_in = |sought, text: &[u8]| memchr::memmem::find(&text.to_ascii_lowercase(), sought).is_some();
-    // Of a job from before log format 5 whose data has gone, not even the id is known.
+    // Skip jobs without an id. They date from before log format 5, and their data has been deleted.
     !record.id.is_empty()
         && (filter.name.is_none() || filter.name == record.name)
         && (filter.key.is_none() || filter.key == record.key)
@@ -32,7 +32,7 @@ fn matches(job: &Loaded, filter: &JobFilter, lower_case: Option<&[u8]>) -> bool 
 }
 
 impl Replica {
-    /// Returns up to `limit` matching jobs. `filter` must be checked.
+    /// Returns up to `limit` matching jobs. The caller must have validated `filter`.
     pub(crate) async fn search_jobs(
         &self,
         queue: &str,
@@ -51,7 +51,7 @@ impl Replica {
         let mut most = limit;
         while let Some(position) = next.filter(|_| page.jobs.len() < limit && Instant::now() < until) {
             let found;
-            // One job more shows whether a full page is the last one.
+            // Ask for one extra job, to learn whether another page follows.
             (found, next) = self
                 .search_step(queue, filter, (position, STEP_JOBS.min(most + 1)))
                 .await?;
@@ -97,7 +97,7 @@ impl Replica {
         Ok((loaded.into_iter().zip(positions).collect(), next))
     }
 
-    /// Finds one job, also one that is older than the records of its queue.
+    /// Finds one job, even if it was enqueued before its queue began to keep cards.
     pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
         let find =
             |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
@@ -117,7 +117,8 @@ impl Replica {
         }))
     }
 
-    /// Reads the jobs that are older than the records of their queue, until one has this id.
+    /// Returns the serial of the job `id` among the jobs that were enqueued before the queue began to keep cards. Their
+    /// ids must be read from the log, and are cached in `older_ids`.
     async fn serial_of_older(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

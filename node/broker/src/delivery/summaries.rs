@@ -1,7 +1,9 @@
 //! Describes the groups and the NATS consumers for listings, metrics and the dashboard.
 //!
-//! The lag of a consumer with a filter needs a search, and there may be 100,000 consumers. So a task on every node keeps a
-//! summary of them. The status reads that summary, and so do listings unless a group is quick to describe.
+//! Computing the lag of a consumer with a filter needs a search, and there may be 100,000 consumers. So a task on every
+//! node keeps a cached *summary* of the consumers. The status and the listings read that summary. Groups without a
+//! filter are *quick* to describe, so listings read them directly from the state. A consumer's *line* is its
+//! `GroupLine`.
 
 use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
 
@@ -26,7 +28,7 @@ use crate::{
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause. Without this limit, suspending the process during a summary would cause a very long pause.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// Within these limits, the pause is this many times as long as the last summary took.
+/// The pause is this many times as long as the last summary took, clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 50;
 /// The status and the metrics have at most this many consumers, those with the largest lag.
 const MAX_IN_STATUS: usize = 2_000;
@@ -112,7 +114,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
         let first = replica.next_wanted(selector, backlog.first).await;
         backlog.first = first.unwrap_or(backlog.first.max(backlog.topic.0 + 1));
         backlog.count = replica.count_wanted(selector, backlog.first).await.0;
-        // Counting without a filter is quick.
+        // Yield only after a search. Counting without a filter is quick.
         if !selector.wants_all_from(backlog.first) {
             yield_now().await;
         }
@@ -122,9 +124,10 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
     Some(Row { key, line, backlog })
 }
 
-/// Returns a backlog whose `first` is the offset at which the search begins.
+/// Returns the consumer's backlog with a count of 0, for the caller to fill in. Its `first` is the offset at which to
+/// begin the search.
 fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
-    // A group can be moved back.
+    // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
     Backlog {
         revision: consumer.revision,
@@ -140,11 +143,12 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
     }
 }
 
-/// Consumers, each with its line if that is quick to make.
+/// The consumers that were visited under one lock. A consumer has a line here only if it is quick to describe.
 type Step = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
-    /// Visits one step of consumers, as long as their topics `continue`. Returns the wanted ones, and where to go on.
+    /// Visits up to `STEP` consumers, and stops at the first topic for which `continues` is false. Returns
+    /// `(wanted consumers, start of the next step)`.
     fn some_consumers(
         &self,
         from: Bound<&Key>,
@@ -219,7 +223,7 @@ impl Replica {
         lines
     }
 
-    /// Describes the consumer of a line. Returns `None` if there is no such consumer.
+    /// Builds the full report of the consumer that `summary` names. Returns `None` if there is no such consumer.
     pub(crate) fn consumer_report(&self, summary: GroupSummary) -> Option<GroupReport> {
         let key = Key::listed(summary.topic.as_str(), &summary.group);
         let first_new = self

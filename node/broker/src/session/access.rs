@@ -1,8 +1,10 @@
-//! The checks with which the session's methods begin: the user's rights, and whether this node is current enough.
+//! The checks with which the session's methods begin: whether the user has the right, and whether this node
+//! is *current*, which means caught up with the leader.
 //!
-//! A user may be limited to some subjects of a stream, so the checks need the stream's definition. A read is checked against
-//! the local state, because a node that has a stream's records also has its definition. Before a change, the node confirms
-//! that it is current. That costs one read index per second, and only for users whose rights could name subjects.
+//! A user may be limited to some subjects of a stream, so the checks need the stream's definition. A read is checked
+//! against the local state, because a node that has a stream's records also has its definition. Before a change, the
+//! node confirms that it is current. That costs one read index request per second, and is done only for users who may
+//! be limited to some subjects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,14 +21,14 @@ use crate::{
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
 /// A failed confirmation holds for this long, so that pipelined requests do not each wait for the timeout.
 const FAILED_FOR: Duration = Duration::from_millis(100);
-/// How long the older requests wait for a node that is still starting.
+/// How long requests such as `HISTORY` wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether this node was current, and until when a session relies on that.
+/// `(result of the check that this node is current, time at which that result expires)`.
 pub(super) type Confirmation = (Result<(), ReadIndexError>, Instant);
 
 impl Session {
-    /// Checks the right for a change, for its topic and for its subjects.
+    /// Checks that the user has the right `used.right` for the topic and for the subjects that a request touches.
     pub(super) async fn authorize(&self, used: SubjectUse<'_>) -> Result<(), AccessError> {
         self.rights.check_name(used.right, used.topic)?;
         if self.rights.depends_on_streams(used) {
@@ -36,7 +38,8 @@ impl Session {
         Ok(())
     }
 
-    /// Checks the subjects of a read: a key or a pattern of keys of `topic`, or all records. The caller checks the right for the topic.
+    /// Checks that the user may read the subjects that `key` selects in `topic`. `key` is a key or a pattern, and
+    /// `None` means all records. The caller must check the right for the topic itself.
     pub(super) fn check_keys(&self, topic: &str, key: Option<&str>) -> Result<(), Forbidden> {
         let used = SubjectUse::read(topic, key);
         if self.rights.depends_on_streams(used)

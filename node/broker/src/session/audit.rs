@@ -1,4 +1,5 @@
-//! Begins the audit lines of a session, and turns the results of the line port's requests into their outcomes.
+//! Creates the audit lines of a session, which record who changed what. Also converts the result of a request into the
+//! outcome that its audit line shows.
 
 use std::sync::Arc;
 

@@ -41,7 +41,8 @@ impl SubjectLimit {
 }
 
 impl Session {
-    /// Returns `None` if the user cannot be limited to some subjects of `stream`.
+    /// Returns the user's subject restrictions for `stream`. Returns `None` if no such restriction can apply to this
+    /// user, or if the stream is unknown.
     pub fn subject_limit(&self, stream: &str) -> Option<SubjectLimit> {
         if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return None;

@@ -1,4 +1,5 @@
-//! What a user with the right `manage` for all topics does to the cluster: members, faults, format, cleaning, backups.
+//! An operator's controls of the cluster: membership, injected faults, the log format, cleaning and backups. They need
+//! the right `manage` for all topics.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,7 +34,7 @@ const AUDIT_PERIOD: Duration = Duration::from_hours(1);
 /// The controls of a node, for a user who may operate the cluster.
 pub struct Controls(Session);
 
-/// Why deleted records do not leave the disks now.
+/// Why a request to erase deleted records from the disks has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     #[error(transparent)]
@@ -58,8 +59,8 @@ impl Session {
         self.broker.source.backup().await
     }
 
-    /// Returns a [`wiber_folder::backup::Piece`] with the committed entries behind the entry `after`. If the caller knows that
-    /// entry's checksum, the log must have the same one.
+    /// Returns a [`wiber_folder::backup::Piece`] with the committed entries that follow the index `after`. If
+    /// `checksum` is given, the entry at `after` must have that checksum.
     pub async fn backup_piece(
         &self,
         cluster_id: ClusterId,
@@ -128,9 +129,9 @@ impl Controls {
         }
     }
 
-    /// Switches faults on, if `key` is the one with which this process was started.
+    /// Enables fault injection, if `key` equals the key in this process's environment.
     pub fn allow_faults(&self, key: &str) -> Result<(), FaultError> {
-        // Hashes are compared in constant time.
+        // Compare the hashes instead of the keys, because that comparison takes constant time.
         let is_right =
             |own: String| !own.is_empty() && blake3::hash(own.as_bytes()) == blake3::hash(key.as_bytes());
         if !std::env::var(FAULTS_KEY_VARIABLE).is_ok_and(is_right) {
@@ -149,7 +150,7 @@ impl Controls {
         self.0.broker.source.set_fault(fault)
     }
 
-    /// Ends all injected faults. Returns those that are then in effect.
+    /// Heals all injected faults. Returns any faults that remain in effect.
     pub fn heal_faults(&self) -> Result<Vec<Fault>, FaultError> {
         let (status, mut left) = (self.0.broker.source.status(), Vec::new());
         for fault in status.faults.ok_or(FaultError::NotAllowed)?.injected {

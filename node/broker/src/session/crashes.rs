@@ -1,4 +1,5 @@
-//! Gives workers the jobs that have died without an answer, so that they can tell their applications.
+//! Reports crashed jobs: jobs that became dead without an answer from their worker. Any worker of the queue can claim
+//! such a job, tell its application, and confirm the report.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
-        // A node that cannot catch up must not use up the offers of a job.
+        // Catch up before the claim. A crashed job is offered only a limited number of times, and a node that is too
+        // far behind to read the job would waste an offer.
         replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) =
             self.requests().change_group(&key, WorkAction::ClaimCrash).await?

@@ -55,8 +55,8 @@ impl Session {
         })
     }
 
-    /// Follows the new records of one topic, for clients that expect no refusal. On a node that is behind, they may get
-    /// older records.
+    /// Subscribes to the new records of one topic, even if this node is behind. This is for clients that cannot handle
+    /// a refusal. A node that is behind may also send them older records.
     pub async fn follow_anyway(&self, topic: &str) -> Result<Following, ReadError> {
         self.rights.check_read(topic)?;
         self.await_start().await;
@@ -116,7 +116,7 @@ impl Following {
         Ok(page)
     }
 
-    /// Like [`Self::page`], but returns the records. There are none at the end.
+    /// Like [`Self::page`], but returns records instead of lines. An empty list means that no records are left for now.
     pub async fn records(&mut self, account: &Arc<Account>) -> Result<Vec<Committed>, ReadError> {
         share_thread().await;
         let _room = account.room_for_page().await;
@@ -129,7 +129,7 @@ impl Following {
     }
 }
 
-/// This skips no check of rights: the public methods of a cursor report its position, and return no records.
+/// Exposing the cursor bypasses no check of rights: its public methods only report its position, and return no records.
 impl Deref for Following {
     type Target = Cursor;
 

@@ -45,7 +45,8 @@ impl Membership {
         true
     }
 
-    /// Extends each of the member's records for up to `longest`. Returns `false` if the log's format does not allow that.
+    /// Makes this node keep extending the deadline of each of the member's records, for at most `longest` per record.
+    /// Returns `false` if the log format is too old for that.
     pub fn hold(&mut self, longest: Duration) -> bool {
         let Side::Member(membership) = &mut self.0 else {
             return false;
@@ -61,14 +62,15 @@ impl Membership {
         }
     }
 
-    /// Notes that the records that were sent so far have reached the worker. Returns whether this node holds them.
+    /// Notes that the worker has received all records that were sent so far. Returns whether this node extends their
+    /// deadlines on the worker's behalf.
     pub fn note_taken(&self) -> bool {
         matches!(&self.0, Side::Member(membership) if membership.note_taken())
     }
 
-    /// Drains the member, and returns the records that were delivered after the receipt `after`, or all records without a
-    /// receipt. Their attempts do not count. Returns `false` if the log's format is too old, or the receipt belongs to
-    /// another group.
+    /// Stops further deliveries to the member, and gives the group back the records that were delivered after the
+    /// receipt `after`. If `after` is `None`, gives back all records. These delivery attempts do not count. Returns
+    /// `false` if the log format is too old, or if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
             Side::Member(membership) => membership.stop(after),
@@ -149,7 +151,8 @@ impl Session {
         result
     }
 
-    /// Redrives or drops those of `letters` whose offsets are `within` a range.
+    /// Redrives the selected dead letters, or drops them if `redrives` is false. Only letters with offsets in the range
+    /// `within` are affected.
     pub async fn settle(
         &self,
         key: &Key,
@@ -179,7 +182,7 @@ impl Session {
         result
     }
 
-    /// Tells which answer has taken effect with a receipt, with a strong read.
+    /// Returns which of a worker's answers has taken effect for `receipt`, after a strong read.
     pub async fn last_answer(&self, key: &Key, receipt: &str) -> Result<LastAnswer, AccessError> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.strong_replica().await?;
@@ -189,8 +192,8 @@ impl Session {
         Ok(known.map_or(LastAnswer::Unknown, |(group, receipt)| group.last_answer(receipt)))
     }
 
-    /// Waits until the nacks, drains and leaves of this node's members are committed, so that the session's next request
-    /// follows them. Without a leader, it gives up like a local read.
+    /// Waits until this node has committed its members' queued nacks, drains and leaves, so that the session's next
+    /// request is ordered after them. Gives up after the read index timeout, for example if there is no leader.
     pub async fn await_member_changes(&self) {
         if let Some(replica) = self.broker.replica() {
             let committed = timeout(replica.timings.read_index, replica.local_members.await_posted());
@@ -200,11 +203,12 @@ impl Session {
         }
     }
 
-    /// Submits a pull without waiting for its commit, if there are jobs. Pass the result to [`Self::pull`]. After `None`,
-    /// that method submits the pull itself, and reports any refusal.
+    /// Submits a pull if jobs are available, and does not wait for the commit. Pass the result to [`Self::pull`]. If
+    /// the result is `None`, `pull` submits the request itself and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.replica_for(key, false).await.ok()?;
-        // A job that a member has given back goes first.
+        // Do not overtake the members' uncommitted changes: a job that a member has just given back must be delivered
+        // first.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
@@ -234,7 +238,8 @@ impl Session {
         Ok(jobs)
     }
 
-    /// Joins a group. With a start, creates the group or changes its timeouts first.
+    /// Joins a group. If `joining` has a start position, first creates the group, or updates the timeouts of the
+    /// existing group.
     pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupRefusal> {
         let (key, own) = (joining.key.clone(), &self.memory.own_writes);
         let replica = self.replica_for(&key, false).await?;
@@ -244,7 +249,7 @@ impl Session {
             entry.describe(&audit::listed(&changes.values()));
         };
         let joined = self.requests().join(&replica, joining, own, begin).await;
-        // A join that fails may have changed the settings before.
+        // A failed join may already have changed the settings, so its audit outcome is unknown.
         if let Some(entry) = entry {
             entry.end(if joined.is_ok() {
                 Outcome::Done(None)

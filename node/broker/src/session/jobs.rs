@@ -48,8 +48,9 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok())
         {
             let replica = self.strong_replica().await?;
-            // The declaration changes no setting. It is still committed if it has new values to remember as the code's, but
-            // only for a user who may manage the queue, because these values affect later declarations.
+            // The declaration changes no setting, so it usually needs no commit. But the queue also remembers which
+            // values the application's code has declared, and `has_news` says that those differ. They affect later
+            // declarations, so they are committed only if the user may manage the queue.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {
@@ -88,8 +89,8 @@ impl Session {
             .map(|queue| self.shown(queue)))
     }
 
-    /// Counts and lists the jobs of a group, with a strong read. Here and below, `key` means the NATS consumer if no group has
-    /// its name.
+    /// Counts and lists the jobs of a group, with a strong read. If no group has the name in `key`, the NATS consumer
+    /// of that name is used. The methods below do the same.
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.broker.serving().map_err(AccessError::from)?;
@@ -140,7 +141,8 @@ impl Session {
         result
     }
 
-    /// Replaces the dismissed harms of a group, and returns their number.
+    /// Sets which of a group's warnings (`harms`) are dismissed, replacing the earlier set. Returns how many are
+    /// dismissed.
     pub async fn dismiss(&self, key: &Key, harms: Vec<Harm>) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("dismiss harms", key);
         entry.describe(&format!(
@@ -156,7 +158,7 @@ impl Session {
         result
     }
 
-    /// Makes retrying jobs due now, and returns their number.
+    /// Makes retrying jobs due now. Returns how many jobs were affected.
     pub async fn run_jobs(&self, key: &Key, jobs: JobsToRun) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("run jobs", key);
         entry.describe(&match &jobs {
@@ -173,7 +175,7 @@ impl Session {
         result
     }
 
-    /// Ends jobs for this group, and returns their number. It leaves out those that have ended already.
+    /// Cancels jobs in this group, and returns how many were cancelled. Jobs that have already ended are skipped.
     pub async fn cancel_jobs(&self, key: &Key, jobs: JobsToCancel) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("cancel jobs", key);
         entry.describe(&match &jobs {

@@ -57,7 +57,7 @@ impl Session {
         Ok(groups)
     }
 
-    /// Lists the delayed messages of a topic by id, behind the id `after`, with a strong read.
+    /// Lists a topic's delayed messages whose ids sort after `after`, ordered by id, with a strong read.
     pub async fn delayed(
         &self,
         topic: &str,
@@ -69,7 +69,8 @@ impl Session {
         Ok(self.strong_replica().await?.delayed_records(topic, after, limit))
     }
 
-    /// Tells at which log entry the offsets of a topic began. A pattern counts as an unknown topic.
+    /// Returns the index of the log entry that created the topic. If `topic` is a pattern, the answer is the same as
+    /// for an unknown topic.
     pub async fn origin(&self, topic: &str) -> Result<OriginLine, AccessError> {
         (self.rights.check_follow(topic)).or_else(|_| self.rights.check_read(topic))?;
         let (replica, now_us) = (self.local_replica().await?, self.now_us());

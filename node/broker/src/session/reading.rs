@@ -27,7 +27,7 @@ pub enum ReadError {
     Access(#[from] AccessError),
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// The client wants to continue after this Lamport time.
+    /// The client wants to continue after this Lamport time, but this node has not got that far yet.
     #[error("{}", StartError::Behind(*.0))]
     Behind(u64),
 }
@@ -47,7 +47,8 @@ impl From<StartError> for ReadError {
     }
 }
 
-/// The topic's positions when the first record of a read was selected, and where the next read continues.
+/// The offsets that are reported at the end of a read. `high_watermark` and `log_start_offset` date from when the first
+/// record was selected. The next read continues at `next_offset`.
 #[derive(Clone, Copy)]
 pub struct ReadEnd {
     pub high_watermark: u64,
@@ -76,15 +77,15 @@ pub struct Reading<'a> {
     query: Query<'a>,
     left_bytes: usize,
     unread: Selection,
-    /// `None` before the first record.
+    /// The topic's offsets at the time of the first record. `None` until a record has been written out.
     shown: Option<ReadEnd>,
     /// The remaining pages of a read that went backwards from the end of the topic.
     newest: Option<(newest::Pages, ReadEnd)>,
 }
 
 impl Session {
-    /// Begins a read. `write` formats each record, and the read stops before their lines exceed `read.max_bytes`. It has
-    /// at least one record, if there is one.
+    /// Begins a read. `write` formats each record as a line. The read stops before the lines exceed `read.max_bytes`,
+    /// but it always includes the first record.
     pub async fn read<'a>(
         &self,
         read: &'a ReadCommand<'_>,
@@ -206,7 +207,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Appends the next page to `out`. Returns the end of the read with its last page.
+    /// Appends the next page to `out`. Returns `Some` if that was the last page.
     pub async fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, ReadError> {
         if let Some((pages, end)) = &mut self.newest {
             if let Some((page, _charge)) = pages.pop_front() {
@@ -224,7 +225,8 @@ impl<'a> Reading<'a> {
                     .await?
             }
         };
-        // The topic may have become a stream during the wait.
+        // Check the rights again: during the wait, the topic may have become a stream with subjects that the user may
+        // not read.
         self.session.check_keys(query.topic, self.key)?;
         // The answer describes the topic at the moment when its first record was selected, and has no later records.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
@@ -246,7 +248,8 @@ impl<'a> Reading<'a> {
         if !page.is_empty() {
             self.unread = unread;
         }
-        // A second selection would lack the keys that were replaced since the first one.
+        // A read of a table ends when its first selection of records is used up. A second selection would miss the keys
+        // whose values were replaced in between.
         let ends_table =
             matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();
         let is_last = ends_table || self.left_bytes == 0 || query.limit == 0;

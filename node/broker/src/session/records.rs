@@ -1,6 +1,6 @@
 //! The records of single jobs: reading, searching, awaiting, retrying and cancelling them.
 //!
-//! A user who may only publish to a queue can wait for and cancel the jobs that it has enqueued itself.
+//! A user with only the right to publish to a queue can still wait for and cancel their own jobs.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use crate::{
 const STEP_JOBS: usize = 1_000;
 const NO_QUEUE: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
-/// The waits of one connection.
+/// One connection's open requests to be told when a job ends.
 pub struct JobWaits {
     session: Session,
     waits: Waits,
@@ -49,7 +49,7 @@ impl Session {
         }
         Box::pin(async {
             let replica = self.strong_replica().await?;
-            // A new cluster gets its format within a moment.
+            // A new cluster is about to set its first log format, so wait briefly for that.
             let mut applied = replica.watermarks.applied();
             let is_founded = applied.wait_for(|_| !replica.log_format.is_new());
             drop(tokio::time::timeout(replica.timings.election_timeout_max, is_founded).await);
@@ -58,7 +58,7 @@ impl Session {
         .await
     }
 
-    /// Describes the worker of this session's later joins and pulls.
+    /// Stores the worker's description, which this session's later joins and pulls carry.
     pub fn name_worker(&self, worker: WorkerInfo) {
         *self.memory.worker.lock() = Some(Arc::new(worker));
     }
@@ -79,7 +79,8 @@ impl Session {
                 answer.id = kept;
                 (Some(serial), true)
             }
-            // The kept job can also be found by the duplicate's own id. `Duplicate` is the outcome of a repeated finish.
+            // `Kept`: the id of the existing job is unknown here, so answer with the request's id, which also finds
+            // that job. `Duplicate`: the enqueue is part of a repeated finish.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -228,8 +229,8 @@ impl Session {
         result
     }
 
-    /// Commits the retry or cancellation of jobs. Also returns whether the queue had room for only some of them. Fails if it
-    /// had room for none.
+    /// Commits the retry or cancellation of jobs. Returns `(counts, is_full)`, where `is_full` means that the queue had
+    /// room for only some of the jobs. Fails if the queue had room for none.
     async fn steer(
         &self,
         replica: &Replica,
@@ -292,8 +293,9 @@ impl Session {
         exists.then_some(replica).ok_or(NO_QUEUE)
     }
 
-    /// Checks a right, and returns `None` if the user has it. With `owners_may`, a user who may only publish passes, too. The
-    /// result is then the refusal to use for the jobs of other users.
+    /// Checks the right `used`, and returns `None` if the user has it. If `owners_may` is set, a user who may only
+    /// publish gets `Some(refusal)` instead of an error. The caller must then allow the user's own jobs, and return
+    /// `refusal` for all other jobs.
     pub(super) async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,
@@ -362,7 +364,8 @@ impl JobWaits {
         self.waits.remove(tag);
     }
 
-    /// Must run beside [`Self::next`]. Returns when this node cannot confirm that it is current.
+    /// Keeps confirming that this node has caught up with the leader, and returns when that fails. Must run
+    /// concurrently with [`Self::next`].
     pub async fn keep_confirming(&self) -> WaitError {
         let Err(error) = self.waits.keep_confirming().await;
         error

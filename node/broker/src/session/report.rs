@@ -33,8 +33,8 @@ impl Session {
         Ok(Report(self.clone()))
     }
 
-    /// Returns why this node is not ready for clients, which everybody may know. `None` if a majority answers and the
-    /// disk takes writes.
+    /// Returns why this node is not ready for clients, or `None` if a majority answers and the disk accepts writes.
+    /// Needs no right.
     pub async fn why_not_ready(&self) -> Option<String> {
         let longest = self.broker.source.ready_timeout();
         let ready = tokio::time::timeout(longest, self.broker.source.ready()).await;
@@ -107,7 +107,8 @@ impl Report {
         self.0.broker.source.counters()
     }
 
-    /// Returns the older changes of the node's role, and the trace from its newest past events on.
+    /// Returns `(earlier changes of the node's role, subscription to the trace)`. The subscription begins with the most
+    /// recent past events.
     pub fn trace(&self) -> (Vec<TraceEvent>, TraceSubscription) {
         let trace = self.0.broker.source.trace();
         (trace.earlier_roles(), trace.subscribe())

@@ -1,6 +1,7 @@
 //! Commits the records with which `wiber restore --topic` brings topics back (`wiber_protocol::restore`).
 //!
-//! They set the inner state of groups and jobs, and name any user as a job's owner. So they need all rights for all topics.
+//! These records set the internal state of groups and jobs, and can name any user as a job's owner. So a restore needs
+//! all rights for all topics.
 
 use tokio::time::Instant;
 use wiber_protocol::{
@@ -92,7 +93,8 @@ impl Session {
         entry
     }
 
-    /// Returns `None` if the batch has a record that is anything but a part of a restore. Messages keep their times.
+    /// Decodes a batch, and stamps its records with the arrival time and a Lamport time. Messages keep their original
+    /// publish times. Returns `None` if the batch is invalid, or has a record that does not belong in a restore.
     fn stamped_batch(&self, bytes: bytes::Bytes) -> Option<Vec<Record>> {
         let fits = bytes.len() <= LARGEST_BODY_BYTES + 2 * BATCH_BYTES
             && Batch::count(bytes.clone()).ok()? <= BATCH_RECORDS as u64;

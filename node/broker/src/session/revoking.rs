@@ -28,8 +28,8 @@ impl Session {
     /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if it already has
     /// a name.
     ///
-    /// `opened_index` is a [`Sender::opened_index`] from the client. Without it, the client must wait for the answer before it
-    /// sends a change.
+    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. A client that supplies none must
+    /// wait for the reply to this request before it sends a change.
     pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
         let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
         let sender = Sender {
@@ -40,16 +40,17 @@ impl Session {
         self.memory.sender.set(sender).is_ok()
     }
 
-    /// Makes the cluster refuse every change that arrives, or has arrived, on this user's connections with these names. Returns
-    /// `false` without doing so if the log is older than format 5, or if the user may change nothing.
+    /// Revokes this user's connections with the given `names`: the cluster refuses their changes from now on, including
+    /// changes in flight. Returns `false` and does nothing if the log format is below 5, or if the user has no right to
+    /// change anything.
     pub async fn revoke(&self, mut names: Vec<ConnectionName>) -> Result<bool, RevokeError> {
         let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
         if !rights.into_iter().any(|right| self.rights.has_any(right)) {
             return Ok(false);
         }
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        // A revocation must not trigger a switch of the log format. Confirm an older format first, because this node may be
-        // behind.
+        // A revocation must not trigger a switch of the log format, so skip it if the format is too old. Check again
+        // after a strong read, because this node may not have applied a switch yet.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {
             replica.await_read_index().await.map_err(AccessError::from)?;
@@ -101,7 +102,7 @@ impl Session {
         self.broker.commit(records, route).await
     }
 
-    /// Only a session without a login has the hash 0.
+    /// Returns a 16-bit hash of the user's name. The value 0 is reserved for sessions without a login.
     fn user_hash(&self) -> u16 {
         self.user().map_or(0, |user| {
             let [low, high, ..] = crc32c::crc32c(user.as_bytes()).to_le_bytes();

@@ -1,6 +1,6 @@
 //! Reads the steps and the children of a job, and sends it signals. `writing/steps.rs` has the requests of its handler.
 //!
-//! All reads are strong, because a worker runs each step again that it does not find.
+//! All reads are strong. A stale read could miss a finished step, and the worker would then run that step again.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,7 +27,7 @@ use crate::{
     rights::SubjectUse,
 };
 
-/// A page of steps has values of at most this size, or else a single value.
+/// Maximum total size of the values in a page of steps. A larger value gets a page of its own.
 const PAGE_BYTES: u64 = 1 << 20;
 const GONE: &str =
     "the child was purged or has run again, its queue was deleted, or its parent has ended long ago";
@@ -38,7 +38,8 @@ fn expired(expiry: Expiry) -> GroupRefusal {
 }
 
 impl Session {
-    /// Calls `read` with the serial of a job. A receipt is checked under the same lock, so the job cannot have gone meanwhile.
+    /// Finds the job that `of` names, and calls `read` with its serial. If `of` is a receipt, the receipt's check and
+    /// `read` share one lock of the state, so the job cannot be deleted in between.
     async fn read_job<T>(
         &self,
         queue: &str,
@@ -105,7 +106,8 @@ impl Session {
             .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
             .await?;
         for (at, offset) in notes {
-            // The job has gone a moment ago. A missing value must not look like an empty one.
+            // If the note is missing, the job was deleted a moment ago. Fail then, because a missing value must not
+            // look like an empty value.
             let (step, note) = (
                 &mut page.steps[at],
                 &loaded.get(&offset).ok_or(FetchError::Incomplete)?.record,
@@ -139,7 +141,7 @@ impl Session {
         }
         let _room = account.room_for_answer(0).await;
         for (queue, children) in by_queue {
-            // As for a wait, a user who may only publish sees the ends of the jobs that it has enqueued.
+            // A user who may only publish sees the results of their own jobs only. Waiting for a job has the same rule.
             let of_others = match self
                 .right_or_ownership(SubjectUse::read(&queue, None), true)
                 .await
@@ -205,7 +207,8 @@ fn lacks_result(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
 }
 
-/// Adds the record of a child. Its state can differ from that in a complete join, if the child was retried since.
+/// Copies the id, the name and the result or error from `job` into `child`. The two can have different states if the
+/// child was retried after its join had completed.
 fn complete(child: &mut ChildJob, job: JobRecord) {
     (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
     if child.state != JobStatus::Done {

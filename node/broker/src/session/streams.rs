@@ -1,8 +1,8 @@
 //! What a user does with NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
 //!
-//! [`Session::streams`] confirms that this node is current. [`Streams`] then opens a stream for the right that the user
-//! has, and each method of the stream checks what more it needs. Changes go through `audited.rs`.
-//! A [`Publisher`] collects messages and acknowledgements.
+//! [`Session::streams`] confirms that this node has caught up with the leader. [`Streams`] then opens a stream after
+//! checking one right, and each method of the stream checks any further rights that it needs. Changes go through
+//! `audited.rs`. A [`Publisher`] collects messages and acknowledgements.
 
 mod audited;
 mod changes;
@@ -50,7 +50,7 @@ pub struct Streams {
     as_of: Instant,
 }
 
-/// The name of a stream that listings show to the user. The stream need not exist.
+/// A handle for a stream name that the user may see in listings. The stream need not exist.
 #[derive(Clone, Copy)]
 pub struct Stream<'a> {
     session: &'a Session,
@@ -165,7 +165,7 @@ impl Stream<'_> {
             .check_subjects(used, &self.replica.state().streams)
     }
 
-    /// `None` stands for all subjects.
+    /// Fails unless the user may read `subjects`. `None` means all subjects of the stream.
     fn require_read(&self, subjects: Option<&str>) -> Result<(), Forbidden> {
         self.require_subjects(SubjectUse::read(self.name, subjects))
     }

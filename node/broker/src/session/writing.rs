@@ -81,7 +81,8 @@ pub struct Message {
 pub struct Finish {
     key: Key,
     receipt: Receipt,
-    /// The receipt's text. A message without an id gets it with a number, so that a repeat has the same ids.
+    /// The receipt as text. A message without an id gets the id `<text>.<number>`, so a repeated finish produces the
+    /// same ids.
     text: String,
     pub result: Option<JobResult>,
 }
@@ -91,7 +92,7 @@ pub struct Writer {
     session: Session,
     /// The topic of the last record. The next record reuses this string if it has the same topic.
     topic: Arc<str>,
-    /// The group of the last answer to a job, with its receipts.
+    /// Caches the group of the most recently answered job, and the parser for that group's receipts.
     group: Option<(Key, Receipts)>,
     records: Vec<Record>,
     audited: Vec<Audited>,
@@ -108,7 +109,8 @@ impl Message {
         self.id.as_deref()
     }
 
-    /// Returns the log format that an atomic batch with this message needs beyond that of any batch.
+    /// Returns the log format that this message needs inside an atomic batch. Only a delayed message has such a
+    /// requirement.
     pub fn format_in_batch(&self) -> Option<u32> {
         self.options.delay.map(|_| 4)
     }
@@ -163,7 +165,8 @@ impl Writer {
         if command.headers.iter().any(is_schedule) && session.has_nats_schedules(command.topic) {
             return Err(WriteError::NatsSchedule);
         }
-        // Otherwise a request could make its responder publish where the requester must not.
+        // The user needs the right to publish to the reply topic, too. Otherwise the user could make a responder
+        // publish to a forbidden topic.
         for (name, topic) in &command.headers {
             if name == HEADER_REPLY_TO && !session.rights.has_inbox(topic) {
                 session.authorize(SubjectUse::publish(topic, None)).await?;
@@ -230,7 +233,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a change of a topic. A user who is limited to subjects cancels with [`Self::cancel_own`] instead.
+    /// Adds a change of a topic. A user who is limited to some subjects must cancel delayed messages with
+    /// [`Self::cancel_own`] instead.
     pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
             TopicAction::Cancel { .. } => SubjectUse::publish(change.topic, Some(">")),
@@ -250,8 +254,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Cancels the delayed message `id` if the user may publish its subject. The message must be committed by now. An
-    /// unknown id is refused, because another user's message may get it before the cancellation is applied.
+    /// Cancels the delayed message `id` if the user may publish its subject. The message must already be committed. An
+    /// unknown id is refused, because another user could publish a message with that id before the cancellation is
+    /// applied.
     pub async fn cancel_own(&mut self, change: &TopicCommand<'_>, id: &str) -> Result<(), WriteError> {
         let allowed = Self::check_own(&self.session, change.topic, id).await;
         self.audit_next(
@@ -419,7 +424,8 @@ impl Writer {
         });
     }
 
-    /// `with_next` ties the message to the following one. `default_id` replaces a generated id.
+    /// Adds the record of a message. `with_next` puts it into one atomic batch with the following record. If the
+    /// message has no id, `default_id` is used instead of a generated id.
     fn add_message(&mut self, message: Message, with_next: bool, default_id: Option<String>) {
         let extras = Extras {
             with_next,

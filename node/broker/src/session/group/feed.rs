@@ -20,7 +20,7 @@ pub(super) const PAGE_BYTES: usize = 256 << 10;
 /// What a job's line usually adds to its record, in bytes.
 const LINE_BYTES: usize = 384;
 
-/// What a member has to be sent.
+/// The next output for a member's client.
 pub enum MemberNews {
     /// The first and last offset of records that were deleted before their delivery.
     Skipped(u64, u64),
@@ -47,7 +47,7 @@ pub(super) enum Source {
     Coordinated(Assignments),
 }
 
-/// The records of a page, their lines, and the note that they were sent.
+/// `(records, their RECORD lines, callback to run when the lines are sent)`.
 pub(super) type JobPage = (Vec<Committed>, Vec<u8>, OnSend);
 
 impl MemberFeed {

@@ -20,7 +20,8 @@ const BACK_STEP: u64 = 1_024;
 /// Lines that wait to be sent, and count towards the output budget meanwhile.
 pub(super) type Pages = VecDeque<(Vec<u8>, Charge)>;
 
-/// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
+/// Returns the position at which the last `count` records of a topic begin. A large `count` is walked in steps, and the
+/// state's lock is released between them.
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
     while count > selection_steps() {

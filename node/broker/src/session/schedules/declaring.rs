@@ -16,7 +16,8 @@ use super::{
 use crate::{cron, replica::Replica, upkeep::schedules::plan};
 
 impl Session {
-    /// Creates or replaces a schedule. Its next run moves only if its times change, and a pause goes on.
+    /// Creates or replaces a schedule. The next run moves only if the schedule's times change. A paused schedule stays
+    /// paused.
     pub async fn set_schedule(
         &self,
         name: &str,
@@ -103,8 +104,8 @@ impl Session {
     }
 }
 
-/// Resolves the name in a declaration, and returns it with the schedule to replace. A schedule of another queue is never
-/// replaced.
+/// Finds the schedule that a declaration of `name` replaces. Returns `(name within the topic, old schedule if any)`. A
+/// schedule of another queue is never replaced.
 fn replaced<'a>(
     state: &State,
     owner: ScheduleOwner,
@@ -141,7 +142,7 @@ fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleErr
         cron::for_older_nodes(expression),
         format.obstacle(MOVING_DAYS_FORMAT),
     ) {
-        // The first record of a new cluster gives it the newest format.
+        // A new cluster needs no rewrite, because it switches to the newest log format with its first record.
         (_, None) if format.is_new() => return Ok(()),
         (Some(older), _) => {
             *expression = older;

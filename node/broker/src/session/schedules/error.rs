@@ -6,7 +6,8 @@ use wiber_telemetry::audit::Outcome;
 use super::super::{AccessError, WriteError};
 use crate::cron::CronError;
 
-/// Why a change of a schedule failed. Only after [`Self::Unknown`] can it have had an effect.
+/// Why a change of a schedule failed. After [`Self::Unknown`], the change may have taken effect. After any other error,
+/// it has not.
 #[derive(Debug, thiserror::Error)]
 pub enum ScheduleError {
     #[error(transparent)]

@@ -1,5 +1,6 @@
-//! Describes schedules. A request that names a `queue` sees the schedules of that topic by their own names. Any other sees all
-//! schedules by their [listed names](wiber_state::Schedules::listed_name).
+//! Lists and describes schedules. A request that names a `queue` sees only that queue's schedules, under the names with
+//! which they were declared. A request without a queue sees all schedules, under their [listed
+//! names](wiber_state::Schedules::listed_name), which can have the form `<queue>/<name>`.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -21,11 +22,12 @@ use crate::{
 
 /// A page of the list takes no further schedule once it has this size.
 const PAGE_BYTES: usize = 512 << 10;
-/// Each listed run counts with this size.
+/// The bytes that each past run of a schedule counts towards `PAGE_BYTES`.
 const RUN_BYTES: usize = 128;
 
 impl Session {
-    /// Returns a page with one schedule, by a strong read. It is empty if there is none, or the user may not see its topic.
+    /// Returns a page with only the schedule `name`, after a strong read. The page is empty if the schedule does not
+    /// exist, or if the user may not see its topic.
     pub async fn schedule(&self, queue: Option<&str>, name: &str) -> Result<SchedulePage, ScheduleError> {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
         if let Some((name, known)) = find(&replica, queue, name)
@@ -37,7 +39,7 @@ impl Session {
         Ok(page)
     }
 
-    /// Lists up to `limit` schedules behind the name `after`, with a strong read.
+    /// Lists up to `limit` schedules whose names sort after `after`, with a strong read.
     pub async fn schedules(
         &self,
         queue: Option<&str>,
@@ -67,7 +69,7 @@ impl Session {
         Ok(page)
     }
 
-    /// Returns the schedules behind `after`, sorted by their names in the list.
+    /// Returns the schedules that the user may see and whose listed names sort after `after`, ordered by listed name.
     fn visible_schedules<'a>(
         &self,
         state: &'a State,
@@ -95,7 +97,7 @@ impl Session {
         Ok(found)
     }
 
-    /// Must not be called while the state is locked.
+    /// Describes a schedule for this user. Locks the state, so the caller must not hold that lock.
     pub(super) fn schedule_details(
         &self,
         replica: &Replica,
@@ -124,7 +126,8 @@ impl Session {
         (details.last_outcome, details.last_offset) = (known.last_outcome(), known.last_offset);
         [details.stored, details.skipped, details.refused] = known.counts;
         (details.paused, details.declared) = (known.is_paused, known.owner == ScheduleOwner::Worker);
-        // A node that does not know the zone shows the old plan.
+        // For a paused schedule, show the next run as if it were resumed now. If this node cannot compute that run,
+        // because it does not know the time zone, the stored time is shown.
         if known.is_paused
             && let Ok(plan) = resumed(known, self.now_us() / 1_000)
         {
@@ -142,10 +145,10 @@ impl Session {
     }
 }
 
-/// A schedule, with its name in a list and its own name.
+/// `(listed name, declared name, schedule)`.
 type Listed<'a> = (Cow<'a, str>, &'a str, &'a Scheduled);
 
-/// Returns the schedule that a request names, with its own name.
+/// Looks up the schedule `name`. Returns `(declared name, schedule)`.
 pub(super) fn find<'a>(
     replica: &Replica,
     queue: Option<&str>,

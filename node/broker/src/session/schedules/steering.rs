@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Session {
-    /// Ends a schedule of `queue`, or else the one that the list of all schedules has under this name.
+    /// Deletes the schedule `name` of `queue`. Without a queue, `name` is looked up in the list of all schedules.
     pub async fn delete_schedule(&self, queue: Option<&str>, name: &str) -> Result<(), ScheduleError> {
         let delete = async {
             let replica = self.replica_for_schedules(queue).await?;
@@ -103,7 +103,8 @@ impl Session {
         self.audit_schedule("run schedule", Some(queue), name, run).await
     }
 
-    /// Finds a schedule that the user may manage. Other users do not learn whether a queue has it.
+    /// Finds a schedule, and checks that the user may manage it. A user who may not manage `queue` is refused even for
+    /// an unknown name, and so cannot probe which schedules exist.
     async fn managed_schedule<'a>(
         &self,
         replica: &Replica,

@@ -13,8 +13,8 @@ use crate::jetstream::{
     times::Time,
 };
 
-/// A consumer without a durable name is temporary if it ends after at most this time without a client. Libraries make one
-/// for every watch of a bucket.
+/// A consumer counts as temporary if it has no durable name and its inactivity timeout is at most this long. NATS
+/// libraries create such a consumer for every watch of a key-value bucket.
 const TEMPORARY: Duration = Duration::from_hours(1);
 
 fn is_temporary(config: &ConsumerConfig) -> bool {
@@ -150,7 +150,8 @@ impl Streams {
                 }
                 Ok((entry, consumer))
             }
-            // Libraries delete temporary consumers that have ended by themselves.
+            // A missing consumer gets no audit line, because libraries routinely delete temporary consumers that have
+            // already expired.
             Err(error) if error.code == 404 => {
                 entry.end(Outcome::Void);
                 Err(error)
@@ -168,9 +169,9 @@ fn end<T>(entry: Entry, result: Result<T, ApiError>) -> Result<T, ApiError> {
 fn outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
     match result {
         Ok(messages) => Outcome::Done(messages),
-        // The port repeats the request.
+        // Write no audit line for this attempt, because the port repeats the request.
         Err(error) if *error == ApiError::OUTDATED => Outcome::Void,
-        // The node may also have lost its leader after the commit.
+        // The change may have been committed: this error also occurs if the node loses its leader after the commit.
         Err(error) if error.err_code == ApiError::UNKNOWN_RESULT.err_code => Outcome::Unknown,
         Err(error) => Outcome::refused(&error.description),
     }

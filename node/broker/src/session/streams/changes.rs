@@ -31,8 +31,8 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
-        // nats.py sets this for every bucket. That alone must not switch the log format, which would make a downgrade
-        // impossible.
+        // nats.py sets `allow_msg_ttl` for every bucket. Keep the setting only if the bucket uses delete markers,
+        // because it would switch the log format and make a downgrade impossible.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.marker_seconds().is_some();
         }
@@ -42,7 +42,7 @@ impl ManagedStream<'_> {
             "stream configuration for create can not be sealed",
         )?;
         if let Ok((mut old, _)) = self.0.config() {
-            // Earlier releases have left this setting out.
+            // Ignore `allow_msg_ttl` in the comparison, because earlier releases created streams without it.
             if (replica.state().topics.get(name)).is_some_and(|topic| !topic.ages_by_cluster_time()) {
                 old.allow_msg_ttl = config.allow_msg_ttl;
             }
@@ -58,7 +58,8 @@ impl ManagedStream<'_> {
         let (stream, config) = (&self.0, self.checked(config)?);
         let (old, revision) = stream.config()?;
         stream.require_manage(None)?;
-        // Otherwise a limited reader could narrow the stream to its own subjects, and then read all stored messages.
+        // An update needs the right to read all of the stream's subjects. Otherwise a user could narrow the stream to
+        // the subjects that they may read, and then read all stored messages.
         let read = SubjectUse::read(stream.name, None);
         stream
             .session
@@ -69,7 +70,8 @@ impl ManagedStream<'_> {
         stream.info().await
     }
 
-    /// Completes a configuration, if the user may give it to the stream and the cluster has the nodes for it.
+    /// Fills in the defaults of a configuration. Fails if the user lacks a right that the configuration needs, or if
+    /// the cluster has fewer nodes than `num_replicas`.
     pub(super) fn checked(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
         let (session, rights) = (self.0.session, &self.0.session.rights);
         let config = config.complete(self.0.name)?;
@@ -82,7 +84,8 @@ impl ManagedStream<'_> {
                 }
             }
         }
-        // Otherwise a stream could collect messages that its creator must not read.
+        // The user must be allowed to subscribe to each subject. Otherwise the stream could collect messages that the
+        // user must not read.
         for subject in &config.subjects {
             rights.check_topic(TopicRight::Subscribe, subject)?;
         }

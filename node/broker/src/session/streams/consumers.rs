@@ -35,7 +35,7 @@ pub(super) struct ManagedConsumer<'a> {
 }
 
 impl<'a> Stream<'a> {
-    /// Looks at a consumer, which is local or replicated.
+    /// Calls `look` with the consumer `name`, whether that exists only on this node or in the replicated state.
     pub(super) fn with_consumer<T>(
         &self,
         name: &str,
@@ -67,8 +67,8 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    /// Returns whether the user may see a consumer's filters, which can name keys. A user who manages a durable consumer may,
-    /// because an update needs the filters.
+    /// Returns whether the user may see a consumer's filters, which can reveal keys. The consumer's readers may see
+    /// them. So may the managers of a durable consumer, who need the filters for an update.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
             || (!config.durable_name.is_empty() && self.require_durable(config).is_ok())
@@ -76,7 +76,7 @@ impl<'a> Stream<'a> {
 
     pub(super) fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
         let (config, revision) = self.consumer_config(name)?;
-        // Clients delete their own temporary consumers when they unsubscribe.
+        // A temporary consumer needs only the right to read, because clients delete theirs when they unsubscribe.
         if config.durable_name.is_empty() {
             self.session.check_consumer(self.name, name)?;
         } else {
@@ -109,7 +109,7 @@ impl<'a> Stream<'a> {
             name => name.to_owned(),
         };
         let old = self.consumer_config(&name).ok();
-        // Only a request to pause changes the pause.
+        // Keep the old `pause_until`: only a pause request may change it.
         if let Some((old, _)) = &old {
             config.pause_until.clone_from(&old.pause_until);
         }
@@ -139,7 +139,8 @@ impl<'a> Stream<'a> {
             text,
         )?;
         let start = self.start(&config, &definition).await?;
-        // A stream keeps messages only for the consumers that all nodes know.
+        // With interest retention, every consumer must be replicated, because the stream keeps messages only for
+        // consumers in the replicated state.
         if config.is_local() && stream_config.retention != Retention::Interest {
             session
                 .broker
@@ -162,7 +163,7 @@ impl<'a> Stream<'a> {
             .map(drop)
     }
 
-    /// Replaces the revision `replaces` of a consumer.
+    /// Replaces a consumer's definition. `replaces` is the revision that the consumer is expected to have.
     async fn redefine(
         &self,
         name: &str,

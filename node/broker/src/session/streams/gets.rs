@@ -16,7 +16,7 @@ use crate::{
     rights::TopicRight,
 };
 
-/// A batch ends after this many bytes or messages. Its end says how many messages remain.
+/// A batch ends after this many bytes or messages. The end-of-batch reply says how many messages remain.
 const MAX_BATCH_BYTES: usize = 16 << 20;
 const MAX_BATCH_MESSAGES: usize = 65_536;
 /// Maximum number of subjects for `multi_last`. More are refused.
@@ -24,7 +24,7 @@ const MAX_LAST: usize = 1_024;
 /// This many messages of a batch are read at once.
 const READ_AT_ONCE: usize = 32;
 
-/// Which messages to read, with the names of NATS.
+/// Selects the messages to read. The field names are those of the NATS API.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GetRequest {
@@ -47,7 +47,7 @@ pub struct Progress {
     pub remaining: u64,
     /// The sequence of the previous message, or 0.
     pub last: u64,
-    /// For `multi_last`, the sequence up to which the messages are the last of their subjects.
+    /// For `multi_last`, the highest sequence that was considered in finding each subject's last message.
     pub up_to: Option<u64>,
 }
 
@@ -163,7 +163,8 @@ impl Stream<'_> {
         let mut room = at_most(request.max_bytes, MAX_BATCH_BYTES);
         for part in offsets.chunks(READ_AT_ONCE) {
             let records = self.replica.read_offsets(self.name, part.to_vec()).await?;
-            // A subject whose last message was just replaced would be missing.
+            // Fail a `multi_last` request if a selected message was just replaced, because its subject would be missing
+            // from the answer.
             require(
                 up_to.is_none() || records.len() == part.len(),
                 (409, 0),
@@ -205,7 +206,7 @@ impl Stream<'_> {
             .ok_or(ApiError::NO_MESSAGE)
     }
 
-    /// Returns the offset of the last message of each subject, and the offset up to which they are the last.
+    /// Returns `(offset of each subject's last message, highest offset that was considered)`.
     async fn last_offsets(
         &self,
         selector: Selector<'_>,

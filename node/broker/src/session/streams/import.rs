@@ -62,7 +62,7 @@ impl Streams {
 }
 
 impl Import<'_> {
-    /// Returns the remarks of the answer.
+    /// Carries out one step. Returns remarks for the user, such as obstacles and warnings.
     async fn step(&self, step: Step) -> Result<Vec<String>, ApiError> {
         let managed = ManagedStream(self.stream);
         if let (Some(obstacle), false) = (self.obstacle(), matches!(step, Step::Check { .. })) {

@@ -35,13 +35,14 @@ pub struct StreamInfo {
     pub consumers: usize,
     /// The sequence and the time of the oldest message.
     pub first: (u64, Option<i64>),
-    /// The same for the newest message, even if it is deleted.
+    /// The sequence and the time of the newest message, even if that message is deleted.
     pub last: (u64, Option<i64>),
     /// Whether the cluster has other members.
     pub is_replicated: bool,
 }
 
-/// A consumer's description. A position is a number of deliveries and a sequence, with the time of its last change.
+/// A consumer's description. `delivered` and `ack_floor` are
+/// `((delivery count, stream sequence), time of the last change)`.
 pub struct ConsumerInfo {
     pub config: ConsumerConfig,
     pub created_us: i64,
@@ -104,7 +105,7 @@ impl Stream<'_> {
 
     /// Calls `visit` with each matching subject and its number of messages.
     pub async fn subjects(&self, filter: Pattern, mut visit: impl FnMut(&str, u64)) -> Result<(), ApiError> {
-        // Subjects are keys, which are part of the records.
+        // Listing subjects needs the right to read, because a subject is a record's key and so part of its content.
         self.require_read(Some(filter.as_str()))?;
         let filters = [filter];
         let selector = Selector::of(self.name, &filters);
@@ -114,7 +115,8 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Returns the deleted ones among the first `searched` sequences.
+    /// Returns the sequences of deleted messages. Checks only `searched` sequences, starting at the oldest stored
+    /// message.
     pub fn deleted(&self, searched: usize) -> Option<Vec<u64>> {
         let state = self.replica.state();
         let topic = state.topics.get(self.name)?;

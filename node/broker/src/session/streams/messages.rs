@@ -97,7 +97,8 @@ impl Inbox {
 }
 
 impl Session {
-    /// Checks the subject and the reply subject of a message. The rights for its stream are checked when it is taken.
+    /// Checks the rights for a message's subject and reply subject. The `Publisher` later checks the rights for the
+    /// stream that stores the message.
     #[inline]
     pub fn allow_message<'a>(&self, message: Message<'a>) -> Result<Allowed<'a>, Denied> {
         let is_public = self.rights.may_publish(message.subject);
@@ -117,8 +118,8 @@ impl Session {
         Ok(AllowedPattern(pattern))
     }
 
-    /// Fails if the user must not have answers or deliveries sent to `subject`. Otherwise a request could make its
-    /// responder publish where the requester must not.
+    /// Fails unless the user may direct replies or deliveries to `subject`. Without this check, a user could make a
+    /// responder publish to a subject that is forbidden to the user.
     #[inline]
     pub(super) fn check_destination(&self, subject: &str) -> Result<(), Forbidden> {
         let rights = &self.rights;

@@ -90,17 +90,18 @@ impl NatsNode {
             .is_some_and(|replica| !replica.voters().is_empty())
     }
 
-    /// Opens a connection for NATS messages. Returns `None` unless the member is reachable and knows such connections.
+    /// Opens a connection to another node for NATS messages. Returns `None` if that node is unreachable or does not
+    /// support this kind of connection.
     pub async fn connect(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
         self.broker.connect_side(id, member).await
     }
 
-    /// Keeps [`Self::standing`] up to date, forever. `has_port` says whether the member of a name serves NATS clients.
+    /// Keeps [`Self::standing`] up to date, forever. `has_port(name)` says whether the node `name` serves NATS clients.
     pub async fn keep_standing(&self, has_port: impl Fn(&str) -> bool) {
         self.standing.keep(&*self.broker.loaded().await, has_port).await;
     }
 
-    /// Returns the subjects of all streams if they have changed since `revision`, and updates that.
+    /// If the streams have changed since `revision`, updates `revision` and returns the subjects of all streams.
     pub fn changed_subjects(&self, revision: &mut u64) -> Option<PatternMap<()>> {
         let routes = self.broker.routes();
         (std::mem::replace(revision, routes.revision) != routes.revision).then(|| {

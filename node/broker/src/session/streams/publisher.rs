@@ -104,7 +104,7 @@ impl Publisher {
             (Some(entry), Ok(Some(Request::Store(_) | Request::Finish(_)))) => {
                 self.batch.audited.push((self.batch.records.len() - 1, entry));
             }
-            // The commit of an atomic batch writes the lines of its messages.
+            // Discard this audit line: the message is part of an atomic batch, whose commit writes the audit lines.
             (Some(entry), Ok(_)) => entry.end(Outcome::Void),
             (None, _) => {}
         }
@@ -170,8 +170,8 @@ impl Publisher {
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
     }
 
-    /// Begins the audit line of a message with these headers, if it purges a key or deletes the messages of other subjects.
-    /// Any other rollup is a publish that replaces a value.
+    /// Begins an audit line if the headers in `block` purge a key or delete the messages of other subjects. Any other
+    /// rollup only replaces a value, and is not audited.
     fn audit_purge(&self, target: &Target, subject: &str, block: &[u8]) -> Option<Entry> {
         if block.is_empty() {
             return None;
@@ -250,8 +250,8 @@ impl Publisher {
         self.batch.records.push(record);
     }
 
-    /// Stores a message that the node itself has sent to the subject `to`. Its headers were meant for another stream, so only
-    /// its id and its time to live count.
+    /// Stores a message that the node itself has sent to the subject `to`. The message's headers were meant for another
+    /// stream, so only the id and the time to live take effect.
     pub(super) fn copy(&mut self, to: &str, message: &Message<'_>) {
         let Some((target, moment)) = self.target(to) else {
             return;

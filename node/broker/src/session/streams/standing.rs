@@ -116,7 +116,8 @@ impl Standing {
     }
 }
 
-/// Returns whether the leader, or a node of any majority without this node, has a NATS port.
+/// Returns whether clients can find a working NATS port elsewhere. That is so if the leader has a port, or if the other
+/// voters without a port are too few to form a majority.
 fn is_served_elsewhere(replica: &Replica, leader: &str, has_port: impl Fn(&str) -> bool) -> bool {
     let voters = replica.voters();
     let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));

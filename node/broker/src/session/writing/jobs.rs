@@ -1,4 +1,5 @@
-//! Writes jobs, and the results and errors of their attempts. The rules for results stand here, so all workers behave alike.
+//! Writes jobs, and the results and errors of their attempts. The node enforces the rules for results here, so that the
+//! workers of all libraries behave alike.
 
 use std::sync::{Arc, LazyLock};
 
@@ -36,7 +37,7 @@ pub struct JobResult {
 }
 
 impl JobResult {
-    /// Returns whether the job is done without its result, so that the body must be skipped.
+    /// Returns whether the result will not be stored. The caller must then skip the result's body.
     pub fn is_missing(&self) -> bool {
         matches!(self.header, Some((HEADER_RESULT_ERROR, _)))
     }
@@ -57,7 +58,7 @@ impl JobResult {
         self.body.len()
     }
 
-    /// Lets the job be done without its result.
+    /// Discards the result, and stores `cause` as the reason. The job still ends as done.
     pub fn give_up(&mut self, mut cause: String) {
         cause.truncate(cause.floor_char_boundary(MAX_CAUSE_BYTES));
         (self.body, self.header) = (Bytes::new(), Some((HEADER_RESULT_ERROR, cause)));
@@ -72,7 +73,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns where the producer of a job expects its result, unless that is the job's record.
+    /// Returns where to store the result in `results.<queue>`, if the job's producer expects it in that topic. Returns
+    /// `None` if the result belongs with the job itself.
     async fn released_address(&self, key: &Key, receipt: Receipt) -> Result<Option<Address>, WriteError> {
         let (replica, offset) = (self.broker.serving().map_err(AccessError::from)?, receipt.offset);
         if RESULTS_PREFIX.len() + key.topic.len() > MAX_TOPIC_BYTES
@@ -83,7 +85,8 @@ impl Session {
         }
         Box::pin(async {
             let find = || replica.state.read().job_at(&key.topic, serial_at(offset), 0);
-            // The job may come from another node, which is ahead of this one.
+            // If the job is unknown, catch up and look again. The worker may have got it from a node that is ahead of
+            // this node.
             let job = if let Some(job) = find() {
                 Some(job)
             } else {

@@ -24,20 +24,22 @@ pub struct Named {
 pub enum Request {
     Publish,
     Enqueue,
-    /// The result or the error behind an answer. It gets no answer of its own.
+    /// The result or error that follows a worker's answer to a job. The client gets no separate reply for this record.
     Note,
     Group(GroupOp),
     /// An answer by receipt.
     Work(WorkOp),
-    /// The acknowledgement of a finish, which gets no answer of its own, with the group and the number of its messages.
+    /// The acknowledgement that begins a finish: `(group, number of messages that follow)`. The client gets no separate
+    /// reply for this record.
     Finish(String, usize),
-    /// A request of a handler, with its queue and the number of its messages. They get one answer together.
+    /// A running handler's request: `(queue, number of messages that follow)`. The request and its messages get a
+    /// single reply.
     Step(Arc<str>, usize),
     CreateTopic,
     SetTopic,
     PurgeTopic,
     DeleteTopic,
-    /// With the id of the delayed message.
+    /// Cancels the delayed message with this id.
     Cancel(String),
 }
 

@@ -19,7 +19,7 @@ use crate::{
 pub struct StepWrite {
     op: StepOp,
     content_type: Option<String>,
-    /// How many children of this piece the join has already.
+    /// How many of the children in this request are already stored in the join.
     listed: u64,
     pub value: Bytes,
 }
@@ -67,7 +67,8 @@ impl Writer {
         let listed = match command.action {
             StepAction::Progress { is_last: false } => {
                 let state = replica.state.read();
-                // A stale worker must learn that its run is over.
+                // Skip a report that comes too soon, but only if its receipt is valid. A worker with an expired receipt
+                // must get the refusal, to learn that its attempt is over.
                 if state
                     .consumers
                     .get(&key)
@@ -83,8 +84,9 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // A node that is behind may know fewer children, which only makes the entry larger. But it must not count
-                // those of an earlier queue with this name.
+                // Count the children that are already stored. A node that is behind may count too few, which only makes
+                // the log entry larger. Compare the group's id, so as not to count children in a deleted queue of the
+                // same name.
                 let state = replica.state.read();
                 let group = state
                     .consumers
@@ -114,8 +116,8 @@ impl Writer {
         }))
     }
 
-    /// Adds a request with its messages. A child that is stored already shrinks to its fingerprint, so a parent that wakes
-    /// does not write its children again.
+    /// Adds a request with its messages. For a child that is already stored, only a fingerprint is sent, so a parent
+    /// that wakes up does not write its children to the log again.
     pub fn add_step(&mut self, step: StepWrite, mut messages: Vec<Message>) {
         let StepWrite {
             mut op,

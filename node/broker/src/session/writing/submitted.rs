@@ -47,7 +47,7 @@ impl Session {
                 self.note(&named, outcomes, submitted.is_followed);
             }
             PublishResult::Unknown => count_many(&counters.timeouts, named.len()),
-            // Refusals are fast, and would make an outage look like low latency.
+            // Leave refusals out of the publish times. They are fast, and would make an outage look like low latency.
             _ => return (named, result),
         }
         counters.publish_times.record_many(elapsed, named.len() as u64);

@@ -58,7 +58,8 @@ impl Import<'_> {
                     "num_replicas is {replicas}, but the cluster has only {nodes}"
                 ));
             }
-            // The consumers' own replicas are checked against the source's.
+            // The number of replicas was checked above, so let it pass here. Restore the source's value afterwards,
+            // because the consumers' `num_replicas` is checked against it.
             config.num_replicas = 1;
             let mut config = ManagedStream(self.stream).checked(config)?;
             config.num_replicas = replicas.max(1);
@@ -102,7 +103,7 @@ impl Import<'_> {
         found
     }
 
-    /// Checks the configuration of a consumer like that of a client.
+    /// Completes and checks an imported consumer's configuration, as if a client had sent it.
     pub(super) fn complete(
         &self,
         mut config: ConsumerConfig,

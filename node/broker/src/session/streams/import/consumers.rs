@@ -1,4 +1,4 @@
-//! Gives the source's durable consumers their configurations and positions.
+//! Imports durable consumers from the source `nats-server`, with their configurations and positions.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,13 @@ use crate::{
     platform::pauses::share_thread,
 };
 
-/// One commit places this many consumers, or fewer with this many unacknowledged messages.
+/// Maximum number of consumers in one commit. A commit also ends once its consumers list `MESSAGES_AT_ONCE` messages.
 const CONSUMERS_AT_ONCE: usize = 64;
 const MESSAGES_AT_ONCE: usize = 4_096;
 
 impl Import<'_> {
-    /// Returns a remark for each consumer that will repeat acknowledged messages.
+    /// Imports the consumers. Returns a warning for each consumer that will redeliver messages that were already
+    /// acknowledged.
     pub(super) async fn place_consumers(&self, all: Vec<SourceConsumer>) -> Result<Vec<String>, ApiError> {
         let (stream, _) = self.stream.config()?;
         let (mut ops, mut messages, mut remarks) = (Vec::new(), 0, Vec::new());

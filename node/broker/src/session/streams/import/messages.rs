@@ -1,4 +1,5 @@
-//! Appends the source's messages with their sequences and times, and deletes those that the source has deleted.
+//! Imports messages from the source `nats-server`, keeping their sequences and times. Also deletes imported messages
+//! that the source has deleted since.
 
 use wiber_protocol::{
     import::{ImportOp, Imported, MAX_SEQUENCE, Message},
@@ -16,7 +17,8 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
 
-/// A longer gap gets a log entry of its own, which costs about as much as this many records.
+/// A gap of up to this many sequences is filled with placeholder records. A longer gap is skipped in a new log entry,
+/// which costs about as much as this many records.
 const MAX_FILLED_GAP: u64 = 256;
 /// One record deletes at most this many messages.
 const DELETED_AT_ONCE: usize = 4_096;
@@ -104,7 +106,7 @@ impl Import<'_> {
         }
     }
 
-    /// Takes the sequences up to `last`, which have no messages.
+    /// Advances the stream's sequence to `last` without storing messages.
     async fn skip_to(&self, last: u64, pending: &mut Pending, moment: &Moment) -> Result<(), ApiError> {
         let (end, stamper) = (pending.end, self.stream.session.broker.stamper());
         if last.saturating_sub(end) > MAX_FILLED_GAP {

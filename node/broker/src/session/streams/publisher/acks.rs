@@ -32,7 +32,7 @@ impl Publisher {
         Ok(self.session.broker.stamper().finish(&key, delivery.receipt))
     }
 
-    /// Takes a `message` to the reply subject of a `delivery`.
+    /// Handles an acknowledgement: a `message` that the client has sent to the reply subject of `delivery`.
     pub fn acknowledge(
         &mut self,
         delivery: AckSubject<'_>,
@@ -52,7 +52,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Returns the answer if the acknowledgement needs no record.
+    /// Adds the acknowledgement to the batch and returns `None`. If nothing needs to be committed, returns the answer
+    /// instead.
     fn add_acknowledgement<'a>(
         &mut self,
         delivery: AckSubject<'_>,

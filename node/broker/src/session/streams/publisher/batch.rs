@@ -16,9 +16,10 @@ use crate::{
 
 /// The answer to a message or an acknowledgement.
 pub enum Answer<'a> {
-    /// An acknowledgement counts, or a message waits for the commit of its atomic batch.
+    /// The acknowledgement has taken effect, or the message is buffered until its atomic batch is committed.
     Accepted,
-    /// The stream's name in JSON. Then the message's sequence and whether it is a duplicate, or why it was not stored.
+    /// `(stream name as a JSON string, result)`. The result is `(sequence, is duplicate)`, or the reason why the
+    /// message was not stored.
     Stored(&'a str, Result<(u64, bool), ApiError>),
     /// An atomic batch is stored. `last` is the sequence of its last message.
     Committed {
@@ -35,11 +36,11 @@ pub enum Answer<'a> {
 /// What the client asked for with a record.
 pub(super) enum Request {
     Store(Arc<Target>),
-    /// The record before this one is the acknowledgement of a finish.
+    /// Store the message of a finish. The preceding record is the finish's acknowledgement.
     Finish(Arc<Target>),
-    /// The record is the last one of an atomic batch, which has this id and this size.
+    /// Commit an atomic batch, which ends with this record. The fields are `(stream, batch id, number of messages)`.
     Commit(Arc<Target>, Box<str>, usize),
-    /// The subject of the acknowledgement, if it wants an answer.
+    /// Acknowledge a delivery. Holds the acknowledgement's subject, or an empty string if the client wants no answer.
     Acknowledge(Box<str>),
 }
 
@@ -50,7 +51,7 @@ pub struct Batch {
     /// The approximate memory use.
     pub(super) bytes: usize,
     pub(super) memory: Option<OwnedSemaphorePermit>,
-    /// The position of each answered record, and the place of its reply subject in `replies`.
+    /// For each request: `(index in records, byte range of its reply subject in replies, request)`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
     /// The position and the audit line of each record that purges.
@@ -64,7 +65,8 @@ pub struct Submitted {
 }
 
 impl Batch {
-    /// Answers the last record to the subject `reply` when its outcome is known.
+    /// Registers `request` for the most recently added record. Its answer goes to the subject `reply` once the outcome
+    /// is known.
     pub(super) fn answer_last(&mut self, reply: &str, request: Request) {
         let place = self.replies.len()..self.replies.len() + reply.len();
         self.replies.push_str(reply);
@@ -91,7 +93,8 @@ impl Batch {
         })
     }
 
-    /// Queues the records for the leader, and waits for one until `until`. Calls that follow each other keep their order.
+    /// Queues the records for the leader. If there is no leader, waits for one up to the deadline `until`. Consecutive
+    /// calls keep their order.
     pub async fn submit(mut self, session: &Session, until: Instant) -> Submitted {
         let write = Write {
             records: std::mem::take(&mut self.records),
@@ -170,7 +173,7 @@ fn store_result(
     }
 }
 
-/// Returns the sequence of the message of a finish. A repeat gets the first answer.
+/// Returns the sequence of the message that a finish has stored. A repeated finish gets the same sequence as the first.
 fn finish_result(
     session: &Session,
     target: &Target,

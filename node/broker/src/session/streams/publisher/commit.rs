@@ -15,8 +15,8 @@ use crate::{
     session::Session,
 };
 
-/// A batch is applied in one step. It is refused if matching its wildcards with the stored subjects has a higher
-/// [`Pattern::cost`] than this.
+/// The highest [`Pattern::cost`] allowed for matching a batch's wildcards against the stored subjects. A more expensive
+/// batch is refused, because a batch must be applied in one step.
 const MAX_WILDCARD_COST: u64 = 24 << 20;
 
 /// An atomic batch whose last message has arrived.
@@ -61,7 +61,7 @@ impl Commit {
             .and_then(|(subjects, _)| cost_of(subjects));
         let rolled_up = (draft.rules.rollup == Some(Rollup::Subject))
             .then(|| cost_of(&Pattern::new(&draft.subject).ok()?));
-        // A rollup also visits the records of the keys.
+        // A rollup counts twice, because it visits the records of the matching keys as well as the keys.
         expected.unwrap_or(0) + 2 * rolled_up.flatten().unwrap_or(0)
     }
 }
