@@ -5,10 +5,10 @@
 //! never notices this, because it assumes that committed entries are the same everywhere. The log ids do not tell the
 //! difference either: both histories may contain the same term and index with different contents.
 //!
-//! The method: [`crate::cluster::divergence::monitor`] asks each member for a hash over its committed log, once for each connection and then
-//! regularly. Until the answer is there, no message of the Raft engine is sent to the member. If the histories differ,
-//! none is ever sent or accepted, so neither node overwrites the other's entries. [`standing`] decides which side of
-//! such a conflict goes on: only the side that a majority supports.
+//! The method: [`crate::cluster::divergence::monitor`] asks each member for a hash over its committed log, once for
+//! each connection and then regularly. Until the answer is there, no message of the Raft engine is sent to the member.
+//! If the histories differ, no such message is ever sent or accepted, so neither node overwrites the other's entries.
+//! [`standing`] decides which side of such a conflict stays in service: only the side that a majority supports.
 //!
 //! Retention deletes entries that another node may still have to compare. [`deleted`] remembers what is needed for that.
 
@@ -59,9 +59,9 @@ pub(crate) struct Histories {
     pub(crate) deleted: Arc<DeletedEntries>,
     pub(crate) names: Arc<Names>,
     pub(crate) compared: watch::Sender<BTreeMap<RaftId, Comparison>>,
-    /// The newest entry that a leader has reported as committed, and this leader.
+    /// The newest entry that a leader has reported as committed, and the id of the leader that reported it.
     pub(crate) reported: Mutex<Option<(LogId, RaftId)>>,
-    /// `None` if no voter has another history.
+    /// The outcome of the current conflict between committed logs. `None` if there is no conflict.
     pub(crate) conclusion: RwLock<Option<Conclusion>>,
 }
 
@@ -90,7 +90,7 @@ impl Histories {
         }
     }
 
-    /// Returns a text about members with another history, if this node goes on without them.
+    /// Returns a warning about members with a different log, if this node stays in service without them.
     pub(crate) fn warning(&self) -> Option<String> {
         let conclusion = self.conclusion.read();
         let goes_on = |conclusion: &&Conclusion| matches!(conclusion.standing, Standing::Supported(_));
@@ -126,14 +126,15 @@ impl Histories {
         format!("{name} has committed log entry {index}, which this node lacks")
     }
 
-    /// Returns whether this node may become the leader: it lacks no committed entry, and a majority can have its history.
+    /// Returns whether this node may become the leader: it lacks no committed entry, and it is not outvoted in a
+    /// conflict between logs.
     pub(crate) fn may_lead(&self) -> bool {
         let conclusion = self.conclusion.read();
         !conclusion.as_ref().is_some_and(Conclusion::is_outvoted) && self.missing().is_none()
     }
 
-    /// Returns whether a candidate whose last entry is `last` lacks a committed entry that this node knows of, or may
-    /// lack one that this node has acknowledged and lost.
+    /// Returns whether a candidate whose log ends at `last` must be denied the vote. That is so if it lacks an entry
+    /// known to be committed. It is also so if it may lack an entry that this node acknowledged and then lost.
     pub(crate) fn outranks(&self, last: Option<LogId>) -> bool {
         self.known_committed().map(|(entry, _)| entry) > last || self.log.bound().is_above(last)
     }
@@ -192,7 +193,7 @@ impl PeerCheck for Histories {
         let mut presence = link.presence();
         let mut compared = self.compared.subscribe();
         loop {
-            // Mark both as seen before the check, so that no later change is missed.
+            // Mark both channels as seen before the check, so that no later change is missed.
             let is_refused = *presence.borrow_and_update() == Presence::Refused;
             compared.mark_unchanged();
             if let Some(decided) = self.decided(link, peer) {
@@ -210,8 +211,8 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// While no majority shows which history is right, nodes with the same history continue to work together: the
-    /// members whose logs fit both histories then decide.
+    /// Refuses all peers if this node is outvoted, and otherwise only peers with a different log. So nodes with the
+    /// same log keep working together in an undecided conflict. The members whose logs fit both sides then decide it.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()
@@ -226,7 +227,8 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// A leader that lacks a committed entry would overwrite it. In a cluster without lost data, such a node could not win an election anyway.
+    /// Describes a committed entry that this node lacks or may have lost. As the leader, this node would overwrite it.
+    /// In a cluster without lost data, such a node could not win an election anyway.
     fn missing(&self) -> Option<String> {
         if self.log.tail_in_doubt().is_some() {
             return Some("this node may have lost the last entries of its log".to_owned());
@@ -236,7 +238,8 @@ impl PeerCheck for Histories {
     }
 }
 
-/// Returns whether the connected peer can compare histories. Released nodes close a connection on which they are asked.
+/// Returns whether the connected peer can compare histories. A node of the first release cannot, and closes the
+/// connection if it is asked.
 pub(crate) fn can_compare(connected: &Connected) -> bool {
     connected.frames() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
 }

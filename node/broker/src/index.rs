@@ -78,11 +78,11 @@ pub(crate) struct Index {
     checkpoint_bytes: AtomicU64,
     /// What is known of the snapshot on disk. `None` if there is none.
     known_cut: Mutex<Option<cut_file::KnownCut>>,
-    /// The spare copy of a larger snapshot is a file.
+    /// The largest snapshot whose spare copy stays in memory. A larger spare copy is written to a file.
     max_spare_bytes: usize,
     /// Whether a reader has found both copies of the snapshot damaged.
     is_cut_lost: AtomicBool,
-    /// What was repaired and is not reported yet, each with its source.
+    /// The repairs that are not reported yet, as `(file, where the intact data came from)`.
     repaired: Mutex<Vec<(PathBuf, &'static str)>>,
     /// Notified after a repair, and when the snapshot is lost.
     damage_found: Notify,
@@ -116,7 +116,7 @@ impl Index {
         self.write(segment, &mut written.packer)
     }
 
-    /// Notes the size of a segment's checkpoint, and returns that of a snapshot at its end.
+    /// Notes the size of a segment's checkpoint, and returns the size that a snapshot at the segment's end would have.
     fn note_size(&self, segment: &SealedSegment) -> u64 {
         let snapshot_bytes = segment.snapshot_bytes();
         self.checkpoint_bytes

@@ -13,12 +13,12 @@ use crate::{
 pub enum Unavailable {
     #[error("this node has not loaded its log yet, or is not in a cluster")]
     NotLoaded,
-    /// The node takes part in nothing, for this reason.
+    /// The node is out of service. The text says why.
     #[error("{0}")]
     OutOfService(String),
     #[error("this node reaches no leader with a majority")]
     NoLeader,
-    /// No majority has confirmed that this node is current.
+    /// No majority has confirmed that this node has all committed entries.
     #[error(transparent)]
     Unconfirmed(#[from] ReadIndexError),
 }
@@ -55,7 +55,7 @@ pub enum GroupRefusal {
     Refused(PublishOutcome),
     /// This offset of the dead-letter topic has no dead letter of the group.
     NoDeadLetter(u64),
-    /// The topic has begun at offset 1 again since the dead letter at this offset was written.
+    /// The topic was recreated after the dead letter at this offset was written.
     OutdatedLetter(u64),
 }
 

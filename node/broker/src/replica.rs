@@ -47,7 +47,8 @@ pub struct Replica {
     pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) older_ids: Mutex<OlderIds>,
-    /// When a majority last confirmed that this node is current. All requests that wait for a job share this confirmation.
+    /// When a majority last confirmed that this node has all committed entries. All requests that wait for a job share
+    /// this confirmation.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<Outlines>,
@@ -65,7 +66,7 @@ pub struct Replica {
     pub(crate) caught_up: watch::Sender<bool>,
     /// The replicated clock. While this node is the leader, it takes the times of new log entries from this clock.
     pub(crate) leader_clock: Arc<LeaderClock>,
-    /// Why this node takes part in nothing although it is in a cluster.
+    /// Why this node is out of service although it is in a cluster.
     pub(crate) out_of_service: watch::Sender<OutOfService>,
     pub(crate) timings: &'static Timings,
     pub(crate) started: Instant,
@@ -162,7 +163,8 @@ impl Replica {
         self.log_format.refusal(format)
     }
 
-    /// Returns whether the log stays in a format before 3 until something needs that one.
+    /// Returns whether an existing cluster still uses a log format below 3. It keeps that format until a request needs
+    /// format 3.
     pub(crate) fn keeps_older_format(&self) -> bool {
         self.log_format.current() < 3 && !self.log_format.is_new()
     }
@@ -184,7 +186,7 @@ impl Replica {
         let members: Vec<_> = self
             .raft
             .state(|state| state.members().map(|(_, member)| member.clone()).collect());
-        // In a copy of a cluster, the stored addresses are those of the original.
+        // Use the current addresses, because in a copied cluster the stored ones point to the original.
         let current = members.iter().filter_map(|member| self.links.current(member));
         let mut nodes: Vec<_> = current
             .map(|Member { name: id, host, port }| NodeSpec { id, host, port })
@@ -218,7 +220,7 @@ impl Replica {
         }
     }
 
-    /// Returns why this node takes part in nothing. `None` while it takes part.
+    /// Returns why this node is out of service, or `None` if it is in service.
     pub fn out_of_service(&self) -> Option<String> {
         self.out_of_service.borrow().reason().cloned()
     }

@@ -23,7 +23,7 @@ use crate::{
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
-/// The voter sets that this node belongs to, and the same for every other member.
+/// `(this node's voter sets, each other member with its voter sets)`.
 pub(crate) type Voters = (Votes, Vec<(Member, Votes)>);
 
 /// The parts of the node that the time task uses.
@@ -219,12 +219,12 @@ impl Task {
         }
     }
 
-    /// Logs the news. `update` is the time of the update of cluster time that has just happened, if any.
+    /// Logs the clock events in `news`. If cluster time was just updated, `update` is the time of that update.
     fn report(&mut self, news: &[News], update: Option<&Now>) {
         let injected_ns = update.map_or(0, |now| now.injected_ns - self.injected_ns);
         self.injected_ns += injected_ns;
         for event in news {
-            // Nobody has set the machine's clock, and the injection has its own log line.
+            // Skip a clock jump that an injected fault has caused. The injection has its own log line.
             if matches!(event, News::ClockSet { by_ns } if by_ns.abs_diff(injected_ns) < injected_ns.unsigned_abs() / 2)
             {
                 continue;

@@ -1,4 +1,5 @@
-//! Answers the question of another node for marks of this node's committed log.
+//! Answers another node's request for marks of this node's committed log. A *mark* is the fingerprint of a log at one
+//! entry: index, term, the entry's checksum, and a hash over the log up to there.
 
 use std::io;
 
@@ -13,7 +14,7 @@ use super::{
 use crate::platform::runtime;
 
 impl Histories {
-    /// Returns the requested marks. An index after the last committed entry stands for that entry.
+    /// Returns the requested marks. An index beyond the committed log is clamped to its last entry.
     pub(crate) async fn answer(&self, request: HistoryRequest) -> io::Result<HistoryReply> {
         if request.at.len() > MAX_LOG_MARKS {
             let (count, limit) = (request.at.len(), MAX_LOG_MARKS);
@@ -30,7 +31,7 @@ impl Histories {
         })
     }
 
-    /// Returns marks of this node's committed entries. An index after the last one that is on disk stands for that one.
+    /// Returns the marks at the indexes `at`. Each index is clamped to the last entry that is committed and flushed.
     pub(crate) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);
@@ -41,8 +42,8 @@ impl Histories {
         read.await?
     }
 
-    /// Returns the indexes at which this log can be compared with one that has other entries or other hashes, up to
-    /// `last`. They include the first entries of the last term, because other nodes remember these after deleting them.
+    /// Returns indexes up to `last` for comparing single entries, when the hashes of two logs cannot be compared. The
+    /// list includes the first entries of the last term, because nodes keep those marks after deleting the entries.
     pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
         let mut at = samples(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

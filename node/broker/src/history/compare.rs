@@ -1,4 +1,5 @@
-//! Compares two logs by their marks. The functions here do no I/O.
+//! Compares two logs by their marks, without I/O. A *mark* is the fingerprint of a log at one entry: index, term, the
+//! entry's checksum, and a running hash over the log up to there.
 
 use wiber_protocol::{
     ids::LogId,
@@ -6,11 +7,11 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-/// Stands in [`Mark::from`] for a mark without a hash. Only the term of a deleted entry may still be known.
+/// The value of [`Mark::from`] in a mark without a hash. Only the term of a deleted entry may still be known.
 pub(crate) const NO_HASH: u64 = u64::MAX;
 
-/// Returns whether two logs are the same at an index: up to the index if both hashes start at the same entry, otherwise
-/// at the index alone. Returns `None` if the marks cannot be compared.
+/// Returns whether two marks agree, or `None` if they cannot be compared. If both hashes start at the same entry, the
+/// result covers the logs up to the mark. Otherwise it covers only the marked entry.
 pub(crate) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
     if (own.index, own.term) != (theirs.log_id.index, theirs.log_id.term) {
         return (own.index == theirs.log_id.index).then_some(false);
@@ -43,8 +44,9 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
     }
 }
 
-/// Returns the indexes at which logs with different chains are compared, newest first: `last`, and entries at growing
-/// distances before it. One entry would not be enough, because two histories may contain the same entry without records.
+/// Returns the indexes to compare when the hashes of two logs start at different entries, newest first: `last`, and
+/// entries at growing distances before it. One entry would not be enough, because two histories may contain the same
+/// entry without records.
 pub(crate) fn samples(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances

@@ -1,4 +1,4 @@
-//! Remembers marks of log entries that retention has deleted.
+//! Remembers marks (term, checksum and running hash) of log entries that retention has deleted.
 //!
 //! The problem: two nodes compare their logs at entries that both have. If one of them was away for long, the other one
 //! may have deleted all of these. A snapshot would then replace the log of one node, even if it has committed other
@@ -35,8 +35,8 @@ pub(crate) struct DeletedEntries {
 }
 
 impl DeletedEntries {
-    /// Reads the marks for `log` from the file `path`. They are of no use if the log has deleted more entries since, or
-    /// if the file is damaged. The node then begins anew.
+    /// Reads the marks for `log` from the file `path`. Starts without marks if the file is damaged, or if the log has
+    /// deleted further entries since the file was written.
     pub(crate) fn open(files: Arc<dyn AtomicFiles>, path: PathBuf, log: &Log) -> io::Result<Self> {
         let saved = files.read(&path)?.map(|bytes| Marks::decode(bytes.into()));
         let saved = match saved.transpose() {
@@ -88,7 +88,7 @@ impl DeletedEntries {
 /// The marks of the deleted entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// Sorted by index. From the first one on, no start of a term is missing.
+    /// The marks, sorted by index. Every term that began after the first mark has its start in this list.
     known: Vec<Mark>,
     end_index: u64,
 }

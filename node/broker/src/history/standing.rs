@@ -15,7 +15,7 @@ pub(crate) enum Standing {
     Supported(Conflict),
     /// So many voters have another history that this node can be in no majority.
     Outvoted(Conflict),
-    /// Neither this node's history nor the other one is known to be the one of a majority.
+    /// It is not known yet which of the conflicting logs a majority has.
     Undecided(Conflict),
 }
 
@@ -27,8 +27,8 @@ pub(crate) struct Conflict {
     pub(crate) others: BTreeSet<RaftId>,
 }
 
-/// Decides with the latest comparisons. A voter supports this node only if the logs are the same beyond the first
-/// difference: before it, the voter's log fits both histories.
+/// Returns this node's standing, given the latest comparisons. A voter supports this node only if their logs match at
+/// or beyond the first disputed entry. A shorter log fits both sides.
 pub(crate) fn standing(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],

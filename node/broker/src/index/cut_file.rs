@@ -22,7 +22,8 @@ use super::{Index, Written, invalid};
 
 /// The file of the spare copy.
 pub(super) const SPARE: &str = "cut.spare";
-/// A spare copy of up to this size stays in memory. So does a larger one while the disk has no space for it.
+/// A spare copy of up to this size stays in memory. A larger copy also stays in memory while the disk has no space for
+/// it.
 pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
 /// The size of one read for the scrubber, and of one answer to another node.
 pub(super) const PART_BYTES: usize = 1 << 20;
@@ -33,7 +34,7 @@ pub(super) struct KnownCut {
     size_bytes: u64,
     /// The checksum at the end of the file.
     pub checksum: u32,
-    /// `None` if the spare copy is a file.
+    /// The spare copy, if it is in memory. `None` if it is in a file.
     pub spare: Option<Bytes>,
 }
 
@@ -87,12 +88,13 @@ pub(crate) fn lost_cut(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String>
 pub(crate) fn replace_closed_cut(dir: &Path, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     disk.create_dir_all(dir)
         .map_err(|e| at(dir, "cannot create", &e))?;
-    // A full disk may have no other space than that of the damaged file.
+    // Delete the damaged file first, because a full disk may have no other room for the new file.
     remove(disk, &dir.join(CUT))?;
     replace(disk, &dir.join(CUT), bytes, Temporary::Anew)
 }
 
-/// Returns the next bytes of the snapshot in `dir`. The receiver must verify the whole. Blocks.
+/// Returns up to `PART_BYTES` of the snapshot in `dir`, from `offset` on. The receiver must verify the assembled
+/// snapshot. Blocks.
 pub(crate) fn read_cut_part(
     dir: &Path,
     disk: &dyn Disk,
@@ -122,7 +124,8 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 }
 
 impl Index {
-    /// Reads the snapshot at the start. A damaged one is deleted if the log still has all entries. Fails if it does not.
+    /// Reads the snapshot when the node starts. If no copy is intact but the log still has all entries, deletes the
+    /// copies. If the log was already cut, fails instead.
     pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
         let (purged, spare) = (self.log.purged().map(|(_, index)| index), self.dir.join(SPARE));
         let (checkpoint, bytes, path) = match read_intact(&self.dir, &*self.disk, purged) {
@@ -136,7 +139,7 @@ impl Index {
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid)?, bytes.len());
         let mut known = KnownCut::new(checkpoint, bytes);
-        // If the spare copy was read, the scrubber repairs the other one.
+        // Keep the spare file if it was the only intact copy. The scrubber then repairs the main file.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
                 known.spare = None;
@@ -210,7 +213,8 @@ impl Index {
         remove(&*self.disk, &self.dir.join(SPARE)).map(drop)
     }
 
-    /// Reserves disk space for the next snapshot. Only then may a large spare copy take some.
+    /// Reserves disk space for the next snapshot, and then writes a large spare copy to its file. The reservation has
+    /// priority.
     pub(super) fn finish_cut(&self, written: &mut Written) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)

@@ -163,7 +163,8 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
 }
 
 impl Header {
-    /// Returns what the segment adds to `saved`, and its metadata, which an old file has only with its topics.
+    /// Returns the segment's metadata and its changes to `saved`. In a file of the first release, part of the metadata
+    /// is computed from the list of topics.
     pub(super) fn changes(
         &self,
         file: &dyn DiskFile,

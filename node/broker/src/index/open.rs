@@ -29,7 +29,7 @@ pub(crate) struct Opened {
     pub dropped: Vec<String>,
 }
 
-/// Returns the log index behind the newest segment's file, or `None` if that cannot be read. [`open`] reports why.
+/// Returns the first log index after the newest saved segment. `None` if its file cannot be read; [`open`] reports why.
 pub(crate) fn saved_end(dir: &Path, disk: &dyn Disk, stamp: Stamp) -> Option<u64> {
     let newest = disk
         .list(dir)
@@ -100,7 +100,8 @@ pub(crate) fn open(
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
         // The last process may have stopped before it finished this cut, so the cut is done again. If its snapshot is
-        // on disk already, the job must not wait for the entry: a node that received the snapshot may still lack it.
+        // on disk already, the job must not wait for `cut_entry`: a node that received the snapshot may still lack that
+        // entry.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.resume(Job::Cut {
             at,
@@ -116,8 +117,8 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Adds up the snapshot at the cut and the later segments, up to the first gap. Deletes all other segment files, and adds
-    /// a message to `dropped` for each one that is damaged or ends after the log.
+    /// Restores the state from the snapshot at the cut and the later segments, up to the first gap. Deletes all other
+    /// segment files, and adds a message to `dropped` for each one that is damaged or ends after the log.
     fn restore(&self, cut: Snapshot, dropped: &mut Vec<String>) -> io::Result<State> {
         let Snapshot {
             checkpoint,
@@ -133,7 +134,8 @@ impl Index {
         let last_entry = self.log.last().map(|(_, index)| index);
         for first in self.saved_segments()? {
             let path = self.dir.join(segment_file_name(first));
-            // Any other segment lies before the retention cut or after a gap.
+            // Use only the segment that begins at `next`. Any other segment lies before the retention cut or after a
+            // gap.
             match (first == next).then(|| self.examine(&path, first, &saved)) {
                 Some(Ok((meta, changes))) if Some(meta.last.index) <= last_entry => {
                     saved.add(changes).map_err(invalid)?;

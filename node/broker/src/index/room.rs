@@ -3,7 +3,8 @@
 //! Retention must write a snapshot before it can free disk space. A temporary file reserves the space for this snapshot
 //! in advance, so that retention works even on a full disk. The message ids in a snapshot take up to 40 MB.
 //!
-//! The reservation stays ahead of the state, because the log still accepts records when the disk has no free space left.
+//! The reservation is larger than the current state needs. The state can still grow on a full disk, because the log
+//! accepts records into its own reserved space.
 //!
 //! After a restart, the old temporary file is deleted and not reused. A power failure during a rename may have left it
 //! as a second name of the current snapshot.
@@ -36,21 +37,21 @@ impl Index {
         reserved
     }
 
-    /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the space.
-    /// Without `size_bytes`, it is the node's own snapshot.
+    /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the
+    /// space. If `size_bytes` is `None`, borrows the expected size of this node's own next snapshot.
     pub(crate) async fn borrow_room(&self, size_bytes: Option<u64>) -> Loan {
         let (sender, lent) = oneshot::channel();
         let bytes = size_bytes.unwrap_or_else(|| *self.expected_bytes.borrow()) + BLOCK_BYTES as u64;
         let loan = self
             .log
             .lend(bytes, Box::new(move |result| drop(sender.send(result))));
-        // A log that has failed ends the node.
+        // The error can be ignored here, because a failed log stops the node.
         drop(lent.await);
         loan
     }
 
-    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it. Returns about the size
-    /// of that snapshot.
+    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it. Returns the
+    /// approximate size of that snapshot.
     pub(crate) fn expect(&self, state: &State) -> u64 {
         let needed_bytes = self.checkpoint_bytes.load(Relaxed) + state.bytes_after_checkpoint();
         let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
@@ -64,9 +65,9 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns how many bytes the log's reserve must lend if snapshots grow to `size_bytes`: for the next snapshot, and
-    /// additionally for later snapshots. A snapshot is written before its predecessor is deleted, so the disk needs room for
-    /// two.
+    /// Returns how many bytes the log's reserve must lend if snapshots grow to `size_bytes`. The result is `(for the
+    /// next snapshot, extra for later snapshots)`. A snapshot is written before its predecessor is deleted, so the disk
+    /// needs room for two.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);
@@ -101,7 +102,7 @@ impl Index {
             return Ok(());
         };
         self.reset_reservation(written)?;
-        // The previous snapshot has used the reservation up. A full disk may still have space for a smaller one.
+        // The full reservation no longer fits on the disk. Try to reserve only `size_bytes`.
         if size_bytes < wanted && is_full(&error) {
             match file.reserve(size_bytes) {
                 Ok(()) => {

@@ -42,7 +42,7 @@ impl Index {
     pub(crate) fn scrub_cut(&self) -> io::Result<u64> {
         let checked = self.check_cut();
         let mut written = self.writing.lock();
-        // A new snapshot may have replaced the files during the check.
+        // After a failed check, check again under the lock: a new snapshot may have replaced the files meanwhile.
         let damaged = match checked.or_else(|_| self.check_cut()) {
             Ok(bytes) => return self.store_spare(&written).map(|()| bytes),
             Err(damaged) => damaged,
@@ -55,7 +55,7 @@ impl Index {
         self.finish_cut(&mut written).map(|()| 0)
     }
 
-    /// Fails with the path of a damaged copy.
+    /// Verifies the snapshot's files, and returns the number of checked bytes. The error is the path of a damaged copy.
     fn check_cut(&self) -> Result<u64, PathBuf> {
         let known = self
             .known_cut
@@ -75,7 +75,8 @@ impl Index {
         paths.map(check).sum()
     }
 
-    /// Returns the checksum and the size of a file without its last four bytes, as the disk has it.
+    /// Reads a file from the disk, bypassing the page cache, and returns `(checksum, size)`. Both exclude the last four
+    /// bytes, which hold the stored checksum.
     fn checksum_of(&self, path: &Path) -> io::Result<(u32, u64)> {
         let file = self.disk.open(path)?;
         file.forget_all_cached()?;
@@ -89,8 +90,8 @@ impl Index {
         Ok((checksum, size))
     }
 
-    /// Replaces a lost snapshot with the `bytes` of another node, which are the state after the entry `last`. Returns false
-    /// if that is older than the lost one.
+    /// Replaces a lost snapshot with `bytes`, another node's snapshot at the entry `last`. Returns false if that
+    /// snapshot is older than the lost one.
     pub(crate) fn replace_lost_cut(&self, bytes: Bytes, last: u64) -> io::Result<bool> {
         let mut written = self.writing.lock();
         if written.cut > Some(last) {
@@ -112,7 +113,7 @@ impl Index {
         self.damage_found.notify_one();
     }
 
-    /// Returns the files that were repaired since the last call, each with its source.
+    /// Returns the files that were repaired since the last call, each with the source of the intact data.
     pub(crate) fn take_repairs(&self) -> Vec<(PathBuf, &'static str)> {
         std::mem::take(&mut self.repaired.lock())
     }

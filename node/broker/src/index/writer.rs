@@ -140,7 +140,8 @@ async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
-        // The log's reserve comes first. Also, a failed attempt gives up the earlier reservation for a moment.
+        // Do not try while the disk is full. Free space must refill the log's reserve first, and a failed attempt would
+        // briefly release the existing reservation.
         while !index.log().has_disk_space() {
             tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
         }

@@ -18,7 +18,7 @@ use wiber_storage::{Disk, DiskFile, DiskSize};
 /// A call that has not returned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
-    /// Different for each call of a process.
+    /// A serial number that identifies the call within this process.
     pub number: u64,
     /// How much the call has to read or write.
     pub bytes: u64,
@@ -35,7 +35,7 @@ struct Open {
 }
 
 impl DiskCalls {
-    /// Returns a disk that lists its calls here.
+    /// Wraps `inner` in a disk that records each running call in this list.
     pub(crate) fn of(&self, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
         let calls = self.clone();
         Arc::new(ListedDisk { inner, calls })
@@ -122,7 +122,7 @@ impl Disk for ListedDisk {
 struct ListedFile {
     inner: Arc<dyn DiskFile>,
     calls: DiskCalls,
-    /// What the next sync may have to write.
+    /// The bytes written since the last sync, which the next sync may have to flush.
     unsynced_bytes: AtomicU64,
 }
 

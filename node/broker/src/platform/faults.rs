@@ -1,7 +1,8 @@
 //! Injected faults of the network and the disk. They wrap a node's connections, its time probes and its disk, and exist
 //! only with `--allow-faults` or under `wiber up`.
 //!
-//! A node damages only what it sends. So each direction of a link has one owner, and no privileges are needed.
+//! A node applies network faults only to the data that it sends. So exactly one node controls each direction of a link,
+//! and no privileges are needed.
 
 mod connection;
 mod disk;
@@ -129,8 +130,8 @@ impl Faults {
         link
     }
 
-    /// Waits until the time that `due` computes from the link's faults, and for ever while it returns `None`. Computes
-    /// the time again whenever the faults change, so that healing takes effect at once.
+    /// Waits until the time that `due` computes from the link's faults. While `due` returns `None`, there is no
+    /// deadline. Computes the time again whenever the faults change, so that healing takes effect at once.
     async fn wait(&self, peer: Peer, due: impl Fn(&LinkFaults) -> Option<Instant>) {
         let mut changes = self.injected.subscribe();
         loop {

@@ -1,4 +1,5 @@
-//! Measures how long tasks keep their thread, and lets long work give way to others.
+//! Measures how long tasks keep their thread, and lets long work yield. A *pause* is the time for which one task runs
+//! without yielding.
 //!
 //! A node may have a single worker thread. While one task runs, no heartbeat is sent and no client is answered. A task
 //! that waits for the state's lock also keeps its thread, so the measure covers the lock, too.
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
 /// [`share_thread`] yields when a task has run for this long. Shorter pauses are not recorded.
 const TURN: Duration = Duration::from_micros(500);
-/// The longest pause is remembered for each of the last seconds.
+/// The number of recent seconds for which the longest pause is kept.
 const SECONDS: usize = 60;
 
 static PAUSES: LazyLock<(Instant, Mutex<Pauses>)> =
@@ -48,8 +49,8 @@ fn record(origin: &Location<'_>, pause: Duration) {
     }
 }
 
-/// Lets other tasks run if this one has had its turn. Every loop whose length a user chooses calls this, because
-/// awaiting something that is ready does not give up the thread.
+/// Lets other tasks run if the current task has run for longer than `TURN`. Every loop whose length a user chooses
+/// calls this, because awaiting something that is ready does not give up the thread.
 pub async fn share_thread() {
     if BEGAN.get().is_some_and(|began| began.elapsed() > TURN) {
         yield_thread().await;
@@ -63,7 +64,7 @@ pub async fn share_thread() {
 /// task that only yields, and waits for it.
 pub(crate) async fn yield_thread() {
     if BEGAN.get().is_some() {
-        // It fails only when the runtime ends.
+        // The spawned task fails only when the runtime shuts down.
         drop(tokio::spawn(tokio::task::yield_now()).await);
     } else {
         tokio::task::yield_now().await;
@@ -78,7 +79,7 @@ pub fn recent() -> (Duration, u64) {
 }
 
 struct Pauses {
-    /// Each second with its longest pause, at the position `second % SECONDS`.
+    /// A ring buffer of `(second, longest pause in that second)`, indexed by `second % SECONDS`.
     seconds: [(u64, Duration); SECONDS],
     long: u64,
 }

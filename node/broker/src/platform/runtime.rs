@@ -43,7 +43,7 @@ where
     spawn_boxed(Box::pin(future), Location::caller())
 }
 
-/// Tokio's code for a task is compiled again for each type of future. Boxed futures have one type for each output.
+/// Spawns a boxed future. Boxing makes Tokio's task code compile once per output type, instead of once per future type.
 fn spawn_boxed<T: Send + 'static>(
     mut future: BoxFuture<'static, T>,
     origin: &'static Location<'static>,

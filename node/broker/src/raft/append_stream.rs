@@ -20,8 +20,8 @@ use crate::{platform::runtime, rpc::APPEND_WINDOW};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-/// Returns the engine's appends without the commit notices that the next append replaces (see [`CommitNotices`]). The
-/// engine matches answers by log id, so a dropped notice needs no answer.
+/// Filters the engine's appends: drops each commit notice that a later append makes redundant (see [`CommitNotices`]).
+/// The engine matches answers by log id, so a dropped notice needs no answer.
 pub(super) fn without_replaced_notices(
     mut appends: impl Stream<Item = Append> + Unpin,
 ) -> impl Stream<Item = Append> {
@@ -58,7 +58,7 @@ pub(super) fn without_replaced_notices(
     }
 }
 
-/// Returns how much of the window a request takes. An append with a large message counts like several.
+/// Returns how many slots of `APPEND_WINDOW` a request takes: one per `APPEND_BYTES` of entries, and at least one.
 fn places(request: &Request) -> usize {
     let Request::Append(append) = request else {
         return 1;

@@ -46,7 +46,7 @@ impl Candidacy {
         *self.cause.lock() = Some((term, cause));
     }
 
-    /// Returns `None` if the engine started the election of `term` after its own timeout.
+    /// Returns why this node started the election of `term`. `None` if the engine started it after its own timeout.
     pub(crate) fn cause(&self, term: u64) -> Option<ElectionCause> {
         let (noted, cause) = (*self.cause.lock())?;
         (noted == term).then_some(cause)

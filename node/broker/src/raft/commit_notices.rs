@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 /// Maximum time that a notice waits. The timer may add another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// Notices begin to wait after a streak of this many notices that an append followed closely. If the waiting then saves fewer
-/// than this many notices, the needed streak doubles, up to [`LONGEST_STREAK`].
+/// Notices are delayed once this many in a row were closely followed by an append. If delaying then saves fewer than
+/// this many notices, the required streak doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 

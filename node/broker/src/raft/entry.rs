@@ -49,7 +49,7 @@ impl LogEntry {
         }
     }
 
-    /// Returns whether the entry has its bytes, as every entry does that was read from the log.
+    /// Returns whether the entry holds its encoded bytes. This is true for every entry that was read from the log.
     pub(crate) fn is_encoded(&self) -> bool {
         self.encoded.is_some()
     }

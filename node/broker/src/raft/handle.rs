@@ -46,8 +46,8 @@ impl EngineError {
         Self(error.to_string())
     }
 
-    /// Says why the engine refused a request that only a leader can do. `forward` is the part of `error` that says so, if
-    /// this is the reason.
+    /// Builds the error for a failed request that needs a leader. `forward` is set if the engine refused because this
+    /// node does not lead or has no lease.
     fn of_leader(forward: Option<&ForwardToLeader<TypeConfig>>, error: impl fmt::Display) -> Self {
         match forward.map(|forward| forward.reason) {
             Some(ForwardReason::LeaseExpired) => Self::new("no majority answers this leader"),
@@ -119,8 +119,8 @@ impl Raft {
         committed(added)
     }
 
-    /// Removes members that have no vote. Returns once the change is committed. Fails if the membership is no longer
-    /// `known`, on which the caller based its decision.
+    /// Removes members that have no vote. Returns once the change is committed. Fails if the membership has changed
+    /// since the caller read `known`.
     pub(crate) async fn remove_learners(
         &self,
         learners: &BTreeSet<RaftId>,
@@ -131,7 +131,7 @@ impl Raft {
     }
 
     /// Makes `voters` the only voters and removes the former ones. Returns once the change is committed. Fails if the
-    /// membership is no longer `known`, on which the caller based its decision.
+    /// membership has changed since the caller read `known`.
     pub(crate) async fn set_voters(
         &self,
         voters: &BTreeSet<RaftId>,
@@ -141,8 +141,8 @@ impl Raft {
             .await
     }
 
-    /// Changes the addresses of members. Returns once the change is committed. Fails if the membership is no longer
-    /// `known`: the engine would add a member again that was removed in the meantime.
+    /// Changes the addresses of members. Returns once the change is committed. Fails if the membership has changed
+    /// since the caller read `known`. Otherwise the engine would add a member again that was removed in the meantime.
     pub(crate) async fn set_addresses(
         &self,
         members: BTreeMap<RaftId, Member>,
@@ -251,7 +251,8 @@ impl Raft {
         if snapshot != Some(at.index) {
             return Ok(());
         }
-        // The engine ignores a repeated index, but lowers a larger one to the end of its snapshot.
+        // Ask for one entry more, because the engine ignores a repeated index. It clamps the index to the end of its
+        // snapshot.
         let purged = self.0.trigger().purge_log(at.index + 1).await;
         purged.map_err(EngineError::new)
     }

@@ -74,13 +74,14 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// The first log index at which a chunk counts as a copy of this log's own entries. Earlier chunks copy entries from
-    /// before the snapshot, which this log does not have. So no later cut makes up for the space that they take.
+    /// Chunks from this log index on copy entries of this node's own log, so a later cut frees the originals. Earlier
+    /// chunks copy entries from before the snapshot. This log does not have those, so no cut offsets the chunks' space.
     own_copies_from: RwLock<u64>,
 }
 
 impl LogStore {
-    /// Appends the `waiting` entries as the last ones of a file. If the write fails, the next one fails, too.
+    /// Appends the `waiting` entries, and then starts a new log file. The write is not awaited: if it fails, the next
+    /// write reports the failure.
     fn end_file(&self, waiting: &mut Vec<StoredEntry>) -> io::Result<()> {
         self.log.append(std::mem::take(waiting), Box::new(drop))?;
         self.log.roll();
@@ -173,7 +174,8 @@ impl LogStore {
         *committed = applied.map(convert::log_id).max(*committed);
     }
 
-    /// Stores the entry that decided the cut of a restored state.
+    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the log index of the entry that decided its
+    /// cut.
     pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
@@ -285,12 +287,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // The leader may send several appends before it learns that a follower's disk is full. Together they must fit into
         // the follower's reserve.
         let max_bytes = APPEND_BYTES.min(usize::try_from(self.log.reserve_bytes() / 8).unwrap_or(usize::MAX));
-        // Without entries, the engine sends a heartbeat and asks again.
+        // If the entries are damaged, return none. The engine then sends a heartbeat and asks again.
         Ok(self.try_read(start, end, max_bytes).await?.unwrap_or_default())
     }
 
-    /// Names the entries that are to be applied, without their content. The engine collects the whole stream and reads
-    /// ahead, with no limit in bytes. So [`super::StateMachine`] reads the entries itself.
+    /// Returns placeholders for the entries to apply: log ids without content. The engine collects the whole stream and
+    /// reads ahead, with no limit in bytes. So [`super::StateMachine`] reads the entries itself.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -329,7 +331,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         flushed(wait).await?;
         *self.shared.vote.write() = Some(*vote);
         let cast = convert::from_vote(vote);
-        // The trace shows only how this node voted. A committed vote says who won the election.
+        // Trace only votes that this node casts. A committed vote merely records who won the election.
         if !cast.committed {
             let candidate = self.names.of(cast.voted_for);
             self.trace.local(EventKind::Vote, cast.term, |event| {
@@ -373,7 +375,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             entry.encoded()
         });
         let entries: Vec<LogEntry> = entries.collect();
-        // A full queue would block the runtime's thread for as long as the disk hangs.
+        // Wait asynchronously for room in the writer's queue. Appending to a full queue would block this thread while
+        // the disk hangs.
         while self.log.is_backed_up() {
             tokio::time::sleep(QUEUE_PAUSE).await;
         }
@@ -400,8 +403,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let last =
             last_log_id.map(|log_id| log_id.index() + u64::from(mutant::is_broken(Mutant::TruncateOffByOne)));
-        // The engine never does this with the log of a healthy cluster. So another node has committed other entries, and
-        // this node may have the only copy of its own.
+        // Refuse to truncate committed entries. The engine asks for that only if another node has committed different
+        // entries, and this node may have the only copy of its own.
         if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
             return Err(io::Error::other(format!(
                 "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \

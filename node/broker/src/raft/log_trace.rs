@@ -26,7 +26,7 @@ pub(super) fn appended(trace: &Trace, entries: &[LogEntry]) {
 fn is_followed(entry: &LogEntry) -> bool {
     match &entry.payload {
         Payload::Normal(proposal) => proposal.trace.1,
-        // The first entry of a term ends the replay of its election.
+        // Always trace these entries. The replay of an election ends with the first entry of the new term.
         Payload::Blank | Payload::Membership(_) => true,
     }
 }

@@ -1,7 +1,7 @@
 //! Connects the Raft engine to the other nodes.
 //!
-//! Heartbeats and votes are ended here after the engine's time limit (`hard_ttl`). The engine itself would wait for ever,
-//! and send no further heartbeat meanwhile.
+//! This module times out heartbeats and vote requests after the engine's time limit (`hard_ttl`). The engine itself
+//! would wait for ever, and send no further heartbeat meanwhile.
 //!
 //! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
 
@@ -45,7 +45,8 @@ use crate::rpc::{
 
 /// The size of the chunks in which a snapshot is sent, in bytes.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-/// The last chunk is answered after the snapshot is installed. The timeout grows by a second for this many bytes.
+/// The slowest expected rate of installing a snapshot. The timeout grows with the size, because the follower answers
+/// the last chunk only after the installation.
 const INSTALLED_BYTES_PER_S: u64 = 2 << 20;
 
 /// Decides whether a message of the engine may be sent to a peer.
@@ -326,7 +327,8 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             to: RaftId(*request.to_node_id()),
             last: convert::from_log_ids(request.last_log_id()),
         });
-        // The next leader may have committed entries that this node lacks, so `admit` would not let the request pass.
+        // Check only `refusal` here. `admit` would block the transfer if the next leader has committed entries that
+        // this node lacks.
         if let Some(reason) = self.check.refusal(self.target) {
             return Err(failed(&self.link.refused(reason)));
         }

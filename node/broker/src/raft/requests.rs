@@ -50,8 +50,9 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // The engine waives its lease only for a transfer by the leader that it follows. The frame does not name that
-            // leader, and need not: Wiber has no lease reads, so a lease only avoids needless elections.
+            // The engine waives its lease only for a transfer by the leader that it follows. The request does not name
+            // that leader, so fill in the current one. This is safe: Wiber has no lease reads, so a lease only avoids
+            // needless elections.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(stopped)?);
         }
@@ -139,7 +140,8 @@ fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
     openraft::raft::VoteRequest::new(vote(from.vote), from.last.map(log_id))
 }
 
-/// The frame has no place for the hint of a conflict. Without it, the leader finds the common entry by binary search.
+/// Converts the engine's result into a reply. The hint of a conflict is dropped, because the frame has no field for it.
+/// The leader then finds the last common entry by binary search.
 fn append_reply(result: &AppendResult<TypeConfig>) -> AppendReply {
     match result {
         Ok(log_id) => AppendReply::Stored(from_log_ids(log_id.as_ref())),

@@ -216,7 +216,8 @@ macro_rules! leadership {
 }
 
 impl LeadershipWatch {
-    /// Starts the task that wakes all clones. The engine's own watch also reports each append that a follower receives.
+    /// Starts the task that wakes all clones. The task filters the engine's own watch, which also fires for each append
+    /// on a follower.
     pub(super) fn start(engine: &Engine) -> Self {
         let (mut server, mut state) = (engine.server_metrics(), engine.metrics());
         let (changed, watch) = watch::channel(());
@@ -226,7 +227,8 @@ impl LeadershipWatch {
                 if reported == Some(leadership!(server)) {
                     continue;
                 }
-                // The engine reports the leadership first. Another thread can see it before the rest of the state.
+                // The engine updates `server` before `state`. Wait until both agree, so that woken tasks see the
+                // change.
                 loop {
                     reported = Some(leadership!(server));
                     if reported == Some(leadership!(state)) || state.changed().await.is_err() {

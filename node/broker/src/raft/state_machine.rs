@@ -77,7 +77,8 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 }
 
 impl StateMachine {
-    /// Returns the entry after the last applied one. `read` keeps the entries below `end` that were read with it.
+    /// Returns the entry after the last applied one. `read` is a read-ahead buffer, which is refilled with entries
+    /// below `end`.
     async fn next_stored(&self, read: &mut vec::IntoIter<LogEntry>, end: u64) -> io::Result<Entry> {
         let next = self.state.read().applied.map_or(0, |at| at.index + 1);
         if read.as_slice().is_empty() {
@@ -90,7 +91,7 @@ impl StateMachine {
 
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
-        // An older version may have appended the entry, without knowing what it needs.
+        // Raise the log's version here too. An older release may have appended the entry without doing so.
         raise_version_for(self.index.log(), entry);
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;
@@ -109,11 +110,11 @@ impl StateMachine {
             let mut state = self.state.write();
             state.walk_on();
             is_unfinished = state.is_walking();
-            // Without this, readers on other threads would not get the lock before the next step.
+            // Unlock fairly, so that readers on other threads get the lock before the next step.
             RwLockWriteGuard::unlock_fair(state);
         }
         if self.state.read().is_segment_full() {
-            // Sealing takes as long as a large entry.
+            // Let other tasks run first, because sealing the index segment takes as long as applying a large entry.
             share_thread().await;
             self.state.write().finish();
         }
@@ -148,7 +149,8 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
-            // Patterns are touched after topics, so that a reader misses nothing while it changes from a topic to a pattern.
+            // Notify pattern readers after topic readers, so that a reader misses nothing while it changes from a topic
+            // to a pattern.
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
             self.watermarks.touch_keys(&batch.records, &applied.outcomes);
@@ -245,7 +247,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         ))
     }
 
-    /// An entry without bytes stands for all stored entries up to it, see [`LogStore`]'s `entries_stream`.
+    /// Applies committed entries. An entry without bytes is a placeholder: all entries up to its index are read from
+    /// the log and applied. See [`LogStore`]'s `entries_stream`.
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,

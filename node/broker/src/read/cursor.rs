@@ -38,7 +38,7 @@ pub(super) enum Followed {
 pub enum Next {
     /// The records of a topic from this offset on.
     Offset(u64),
-    /// The table of a topic, which lies between these offsets.
+    /// A topic's table: the newest record of each key between the offsets `first` and `last`.
     Table { first: u64, last: u64 },
     /// The records of a pattern after this Lamport time.
     After(u64),
@@ -102,7 +102,8 @@ impl Cursor {
         }
     }
 
-    /// Returns the next lines and moves past them. Returns `None` at the end. That includes the end of a table, once.
+    /// Returns the next lines and moves past them. Returns `None` at the end. A cursor that starts with a table also
+    /// returns `None` once when the table ends.
     pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
             Followed::Topic(cursor) => cursor.page(&self.replica, renderer).await,

@@ -9,7 +9,7 @@ use wiber_protocol::record::{Batch, Extras, Origin, Record};
 
 use super::live::LiveReader;
 
-/// Reads delayed records, and returns the copies that deliver them. Blocks.
+/// Reads the delayed records at `due`, and returns the copies that must be published to release them. Blocks.
 pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
     let mut found = BTreeMap::new();
@@ -48,7 +48,8 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
                 },
             );
         }
-        // A chunk does not return a record that was cancelled in the meantime.
+        // Remove `first` even if it was not found, so that the loop ends. A cancelled record is not returned from its
+        // chunk.
         unread.remove(&first);
     }
     Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())

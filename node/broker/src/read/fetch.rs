@@ -45,7 +45,7 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(3);
 /// The reason why records could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The first requested record is before the topic's start, or the topic's offsets have begun at 1 again.
+    /// The first requested record is before the topic's start, or the topic was recreated with offsets from 1.
     ///
     /// In a single topic, the offsets `start` to `end` can still be read. For a topic pattern, `start` and `end` are
     /// Lamport times, and only the records after `start` can still be read.
@@ -93,7 +93,7 @@ impl Replica {
         self.query_or(OnDamage::AwaitRepair, query, max_bytes).await
     }
 
-    /// Like [`Self::query`], with a choice of what to do at damage.
+    /// Like [`Self::query`], but `on_damage` decides whether a read of a damaged file waits for the repair or fails.
     pub(crate) async fn query_or(
         &self,
         on_damage: OnDamage,
@@ -203,7 +203,8 @@ impl Replica {
         }
     }
 
-    /// Reads files about log entries from `first_index` on. See [`Self::unless_cut`] for the result.
+    /// Runs `read` on the blocking pool. `first_index` is the oldest log entry that it may need. See
+    /// [`Self::unless_cut`] for the result.
     pub(crate) async fn read_files<T: Send + 'static>(
         &self,
         first_index: u64,
@@ -220,7 +221,8 @@ impl Replica {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // A snapshot replaces the files first, and then the state.
+                // Wait for the state to show the cut, because installing a snapshot replaces the files before the
+                // state.
                 let is_cut = self
                     .await_state(|state| state.index.first_index() > first_index)
                     .await;

@@ -1,4 +1,5 @@
-//! Finds a message by its id. No index has the ids beyond the dedup window, so older ones are searched for.
+//! Finds a message by its id. Only the ids in the dedup window are indexed, so older ids need a backward scan of the
+//! topic.
 
 use wiber_protocol::jobs::Whereabouts;
 use wiber_state::{Query, Start};
@@ -13,7 +14,7 @@ const STEP_RECORDS: u64 = 64;
 const PAGE_BYTES: usize = 1 << 20;
 
 impl Replica {
-    /// Finds the newest message with this id, or the newest record with it `before` an offset.
+    /// Finds the newest message with this `id`. If `before` is given, searches only the records below that offset.
     pub(crate) async fn find_message(
         &self,
         topic: &str,

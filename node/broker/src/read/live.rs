@@ -39,7 +39,7 @@ impl LiveReader {
         decode(first, self.log.read(first, last + 1, max_bytes)?)
     }
 
-    /// Like [`Self::entries`], for at least one of these rising indexes.
+    /// Like [`Self::entries`], but reads the entries at `indexes`, which must ascend. Returns at least the first entry.
     pub(crate) fn listed(&self, indexes: &[u64], max_bytes: usize) -> io::Result<Vec<Entry>> {
         decode(indexes[0], self.log.read_listed(indexes, max_bytes)?)
     }

@@ -1,7 +1,7 @@
 //! Lets a connection read its own writes on a follower, which learns the result of a write before it applies the write.
 //!
-//! A message is identified by its Lamport time, because the offsets of a topic can begin at 1 again. Other results do not
-//! tell their place in the log. After them, the next read asks the leader for its read index.
+//! A message is identified by its Lamport time, because the offsets of a topic can begin at 1 again. The results of
+//! other writes contain no log position. After such a write, the next read asks the leader for its read index.
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -13,7 +13,7 @@ use crate::replica::{Replica, leader::Leader};
 /// `of_other_topics`, for which every read waits.
 const MAX_TOPICS: usize = 64;
 
-/// The writes that a connection made through the leader of this node.
+/// The writes of one connection that this node has forwarded to the leader.
 #[derive(Default)]
 pub struct OwnWrites(Mutex<Writes>);
 
@@ -59,7 +59,8 @@ impl OwnWrites {
         }
     }
 
-    /// Notes a change whose outcome this type does not get.
+    /// Notes a write whose outcome is not passed to `remember`. On a follower, the next read then waits for the read
+    /// index.
     pub(crate) fn expect_change(&self, replica: &Replica) {
         if matches!(replica.leader(), Leader::Other { .. }) {
             self.0.lock().needs_read_index = true;
@@ -69,7 +70,7 @@ impl OwnWrites {
     /// Waits until this node has applied the writes whose place in the log is unknown.
     pub(crate) async fn await_changes(&self, replica: &Replica) {
         if std::mem::take(&mut self.0.lock().needs_read_index) {
-            // Local reads must work without a leader, too.
+            // Ignore a failure, because local reads must also work without a leader.
             drop(replica.await_read_index().await);
         }
     }

@@ -72,8 +72,9 @@ impl Replica {
         }
     }
 
-    /// Returns the read index for the start of a subscription. It also finds a leader that this node does not hear. If no
-    /// majority answers in time, returns the newest committed entry that this node lacks and another one has.
+    /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members. If no
+    /// majority answers in time, falls back to the newest commit that another member reports, unless this node has
+    /// applied it.
     pub(crate) async fn start_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {

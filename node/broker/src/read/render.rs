@@ -16,8 +16,8 @@ use super::{cursor::Page, fetch::FetchError};
 /// first. A thousand subscribers are several hundred entries apart on a busy node.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// Lines are also dropped when those of an entry this much later arrive. Otherwise a node with few subscribers would take
-/// hours to fill its cache with lines that nobody needs.
+/// Cached lines are dropped when they are this many entries behind the lines being added. Otherwise, on a node with few
+/// subscribers, unused lines would pile up for hours.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
 /// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
@@ -73,20 +73,20 @@ impl Lines {
 
 pub(super) struct SharedPage {
     pub topic: String,
-    /// The last applied entry, the cursor's offset, and the [`wiber_state::Topic::created_index`] that it knows.
+    /// The position at which the page is valid: `(last applied entry, cursor's offset, topic's created_index)`.
     pub place: (Option<LogId>, u64, Option<u64>),
     /// The cursor's offset after the page.
     pub next: u64,
     pub page: Page,
 }
 
-/// Appends a record in the form of a port.
+/// A function that appends a record to a buffer, in a port's wire format.
 pub type WriteRecord = fn(&Committed, &mut Vec<u8>);
 
-/// One output form of records, and a cache of the newest lines.
+/// Formats records in one wire format, and caches the newest lines.
 pub struct Renderer {
     pub(super) write: WriteRecord,
-    /// Tells the lines of this form from those of the others in the cache.
+    /// The number of this wire format. It is part of the cache key, because all renderers share one cache.
     form: usize,
     cache: Arc<Mutex<CachedLines>>,
     /// The newest page of a topic, for the next subscriber at the same position.

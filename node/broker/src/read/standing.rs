@@ -11,7 +11,7 @@ const DISK_FULL: &str = "the disk is full, so this node does not get the newest 
 pub(crate) enum Finding {
     /// This node has applied everything that was committed when the check began.
     Current,
-    /// The leader works, but this node cannot follow it, for this reason.
+    /// The leader works, but this node cannot keep up: `(leader, reason)`.
     Behind(Member, &'static str),
     Undecided,
 }

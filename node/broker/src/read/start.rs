@@ -23,7 +23,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum StartError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// The client wants to continue after this Lamport time.
+    /// The client wants to continue after this Lamport time, which this node has not reached yet.
     #[error("this node has not reached logical time {0} yet")]
     Behind(u64),
 }
@@ -36,8 +36,9 @@ struct FirstNew {
 }
 
 impl Replica {
-    /// Starts to follow one topic, or all topics that match a pattern. With `kept`, a pattern's start may lie before what
-    /// retention has deleted. `own` are the client's earlier writes, which do not count as new. `keys` need one topic.
+    /// Starts to follow one topic, or all topics that match a pattern. If `kept` is true, a pattern skips records that
+    /// retention has deleted, instead of failing. `own` are the client's earlier writes, which do not count as new.
+    /// `keys` applies only to a single topic.
     pub(crate) async fn follow(
         self: &Arc<Self>,
         name: &str,
@@ -47,8 +48,8 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         if matches!(start, SubscribeStart::Since(_)) && self.is_behind().await {
-            // The search would end at this node's newest record. The records that the node still lacks would then be
-            // delivered, even if they are older than the requested time.
+            // Refuse, because the search by time would end at this node's newest record. The records that the node
+            // still lacks would then be delivered, even if they are older than the requested time.
             return Err(FetchError::Incomplete.into());
         }
         let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
@@ -65,7 +66,7 @@ impl Replica {
         };
         let place = match start {
             SubscribeStart::New => self.newest_place(&pattern, own).await,
-            // An offset is only valid for a single topic.
+            // An offset has no meaning for a pattern, so `From` starts at the beginning.
             SubscribeStart::Beginning | SubscribeStart::From(_) => self.place_of_start(&pattern).await,
             SubscribeStart::Since(corrected_us) => self.place_since(&pattern, corrected_us).await,
             SubscribeStart::After(lamport) if kept => self.place_of_kept(&pattern, lamport).await,
@@ -90,8 +91,8 @@ impl Replica {
         Ok(self.cursor(Followed::Topic(cursor)))
     }
 
-    /// Follows the new records of a topic, for clients that expect no refusal. On a node that is behind, they may get
-    /// older records.
+    /// Follows the new records of a topic, and never refuses. On a node that is behind, the client may also get older
+    /// records.
     pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.first_new(topic, own).await.offset;
         self.cursor(Followed::Topic(TopicCursor::new(
@@ -136,7 +137,7 @@ impl Replica {
             own.await_messages(self, |topic| pattern.matches(topic)).await;
             return self.place_before(next_index()).await;
         };
-        // The records that this node still lacks would count as new.
+        // Refuse if this node is behind, because the records that it still lacks would be delivered as new.
         if self.lacks(old.index).await {
             return Err(FetchError::Incomplete);
         }
@@ -162,7 +163,7 @@ impl Replica {
         } else {
             1
         };
-        // The subscription will get the same read error, and report it.
+        // Ignore a read error here. The subscription will hit the same error and report it.
         let offset = self.first_above(topic, known, old.index).await.unwrap_or(known);
         FirstNew { offset, is_behind }
     }

@@ -116,7 +116,7 @@ impl Replica {
         (count, steps > 0)
     }
 
-    /// Returns whether one step finds a wanted message from the offset `from` on.
+    /// Returns whether a scan of one `STEP` from the offset `from` finds a message that `selector` matches.
     pub(crate) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.in_topic(selector.stream, |topic| {
             selector
@@ -185,7 +185,7 @@ impl Replica {
         Ok(self.read_offsets(stream, vec![offset]).await?.remove(&offset))
     }
 
-    /// Returns the default if the topic is unknown.
+    /// Calls `look` with the topic `name` under the state's lock. Returns `T::default()` if the topic is unknown.
     fn in_topic<T: Default>(&self, name: &str, look: impl FnOnce(&Topic) -> T) -> T {
         self.state.read().topics.get(name).map(look).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Waits for the end of a deletion that takes several log entries, so that its answer means that it is complete.
+//! Waits for the end of a sweep, a deletion that takes several log entries. So the client gets its answer only when the
+//! deletion is complete.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,8 +12,9 @@ use crate::replica::Replica;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
-    /// Waits until the committed rollups in these streams have deleted all older messages. Their outcomes do not say whether
-    /// that takes a sweep. The messages are stored in any case, so this gives up if the node cannot follow the log.
+    /// Waits until the committed rollups in `streams` have deleted all older messages. A rollup's outcome does not say
+    /// whether it started a sweep, so every stream is checked. Gives up if this node cannot follow the log, because the
+    /// rollup messages are stored anyway.
     pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
         if self.await_read_index().await.is_ok() {
             let (removed, log_index) = (0, self.applied_index());
@@ -24,7 +26,7 @@ impl Replica {
     }
 
     /// Turns [`PublishOutcome::Sweeping`] into [`PublishOutcome::TopicChanged`] once the sweep has ended. Returns other
-    /// outcomes as they are, and also a sweep that is stuck: it ends when the cluster commits again.
+    /// outcomes unchanged. A stuck sweep also stays `Sweeping`, and ends when the cluster commits again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;

@@ -38,7 +38,8 @@ impl Replica {
     }
 
     /// Visits the topics that begin with `prefix` and sort after `after`, until `is_it` returns `true`. Returns whether
-    /// it did. Releases the lock after every [`NAMES_PER_LOCK`] topics, so that a search among millions delays no commit.
+    /// a topic was found. Releases the lock after every [`NAMES_PER_LOCK`] topics, so that a search among millions
+    /// delays no commit.
     pub(super) async fn find_topic(
         &self,
         prefix: &str,

@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// What the task of cleaning shares with others.
+/// The state that the cleaning task shares with the node's other tasks.
 pub(crate) struct Cleaner {
     /// Cleaning holds this permit from reading a chunk's records until the chunk is committed. If an erasure came in between,
     /// the chunk would put copies of deleted records after the erasure's entry, where they would survive.
     pub copy_turn: Semaphore,
-    /// The entry of an erasure that is cancelled, although the log's format cannot say so.
+    /// The log index of a cancelled erasure. Kept here when the log's format is too old to record the cancellation.
     pub cancelled: AtomicU64,
     /// Why cleaning is paused although somebody waits for it.
     pub obstacle: Mutex<Option<String>>,

@@ -14,7 +14,8 @@ impl Replica {
         self.log.committed()
     }
 
-    /// Returns the entry that this node has removed from the end of its log, until it has settled that with the others.
+    /// Returns the index of the first entry that recovery removed from the log's end. `None` once no acknowledged entry
+    /// can be missing.
     pub fn tail_in_doubt(&self) -> Option<u64> {
         self.log.tail_in_doubt()
     }

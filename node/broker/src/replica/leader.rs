@@ -50,7 +50,8 @@ impl Replica {
         match self.followed() {
             // A leader that has been silent for long may have failed, so clients are not sent to it.
             Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
-            // A leader that has completed its own removal hears of no successor.
+            // A leader that has removed itself from the cluster never hears of its successor, so its engine still
+            // claims to lead.
             Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
             Leader::Own { .. } if self.disk_hangs() => Leader::Unknown,
             leader => leader,
@@ -96,8 +97,8 @@ impl Replica {
         }
     }
 
-    /// Returns why this node has no leader, if it waits for a member that does not run and has entries that this node
-    /// lacks. Only restored data folders make this possible.
+    /// Explains a missing leader in one special case: an unreachable member has committed entries that this node lacks.
+    /// Only restored data folders cause this.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
         if self.leader() != Leader::Unknown || self.out_of_service().is_some() {
             return None;

@@ -1,5 +1,5 @@
-//! Remembers since when this node has found jobs that it cannot read. The longer that lasts, the longer such a job waits, so
-//! that even a lost segment does not keep the workers from the other jobs.
+//! Computes the backoff for jobs that this node cannot read from its log. The delay grows with the duration of the
+//! failures, so that even a lost segment does not keep workers from the other jobs.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 const SHORTEST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_mins(5);
-/// The log has at most one line about such jobs in this time.
+/// The minimum time between two log lines about unreadable jobs.
 const REPORT_PAUSE: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy)]

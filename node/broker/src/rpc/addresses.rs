@@ -9,9 +9,9 @@
 //! 4. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
 //!    membership.
 //!
-//! A node whose log is not open yet cannot tell members from other nodes. If it needs them to repair its log, it tries the
-//! address that any node of that name said, as a last resort. A blank node never does: it may be meant for a new cluster,
-//! and have the address of a member of an old one.
+//! A node whose log is not open yet cannot tell members from other nodes. To repair its log, it tries as a last resort
+//! any address that was announced under the wanted name. A node with an empty data folder never does so: it may belong
+//! to a new cluster, but reuse an old member's address.
 //!
 //! A copy of a whole cluster has other addresses in its `cluster.yaml`, so its nodes never connect to the original.
 
@@ -33,7 +33,7 @@ pub(crate) struct Addresses {
     announced: Mutex<BTreeMap<String, Member>>,
     /// The leader's address according to another node, which may be outdated.
     hinted: Mutex<Option<Member>>,
-    /// What nodes said that are not members, as far as this node knows, but may be soon.
+    /// The addresses announced by nodes that are not known to be members yet.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
     /// Whether this node runs at the address that the membership has for it. If not, it may be part of a copied cluster, and
     /// must not connect to the original. So this is false until [`Self::check_own`] has compared the addresses.
@@ -100,8 +100,8 @@ impl Addresses {
         self.announce(member);
     }
 
-    /// Remembers the address of a node that is not known to be a member. It counts once [`Self::admit`] finds that the node
-    /// is one.
+    /// Remembers the address of a node that is not known to be a member. The address is used once [`Self::admit`] finds
+    /// that the node has joined.
     pub(crate) fn note(&self, id: RaftId, member: Member) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= MAX_ANNOUNCED && !waiting.contains_key(&id) {
@@ -115,7 +115,7 @@ impl Addresses {
         self.tries_noted.store(true, Ordering::Relaxed);
     }
 
-    /// Announces the nodes that have become members since they said their address.
+    /// Starts to use the addresses in `waiting` of the nodes that have become members.
     pub(crate) fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
         self.tries_noted.store(false, Ordering::Relaxed);
         let joined = {

@@ -124,12 +124,12 @@ pub(crate) struct Connected {
     pub address: Member,
     /// A number that is different for each connection of this link.
     pub number: u64,
-    /// What the peer said about itself. `None` if it runs a released version that does not know [`Request::Hello`].
+    /// What the peer said about itself. `None` if it runs an old version that does not know [`Request::Hello`].
     pub hello: Option<Hello>,
 }
 
 impl Connected {
-    /// Returns the newest form of frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
+    /// Returns the newest version of the RPC frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
     pub(crate) fn frames(&self) -> u32 {
         self.hello.as_ref().map_or(1, |hello| hello.frames)
     }
@@ -279,8 +279,8 @@ impl Link {
         samples.get(samples.len() / 2).map(|us| *us as f64 / 1000.0)
     }
 
-    /// Returns the round-trip time that three quarters of the latest answers took or exceeded. A peer that is only busy
-    /// for a moment hardly changes it. `None` without enough recent answers.
+    /// Returns the 25th percentile of the latest round-trip times. A peer that is only busy for a moment hardly changes
+    /// it. `None` without enough recent answers.
     pub(crate) fn lower_quartile_rtt(&self) -> Option<Duration> {
         let samples = self.sorted_rtts_us();
         let is_recent = self.shared.measured_at.lock().elapsed() <= RTT_MAX_AGE;
@@ -298,7 +298,8 @@ impl Link {
         self.send_step(request, target, false).await
     }
 
-    /// Like [`Self::send`]. `is_followed` says that the request carries a followed publish, and so must be traced.
+    /// Like [`Self::send`]. `is_followed` says that the request carries a publish whose path is being traced, so the
+    /// request is traced too.
     pub(crate) async fn send_step(
         &self,
         request: Request,

@@ -18,9 +18,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest log format of each node.
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// The file has one number for each node. Versions before log format 4 read it as the node's [`wiber_protocol::rpc::FRAMES`],
-/// so a node of such a version is stored in that way. Any other node is stored as its format times `PER_FORMAT`, plus 1 if
-/// the format is pinned.
+/// The factor for encoding a node's format as one number in the file: `format * PER_FORMAT`, plus 1 if the format is
+/// pinned. A node from before log format 4 is stored as its [`wiber_protocol::rpc::FRAMES`] instead, because those
+/// versions read the number that way.
 const PER_FORMAT: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {

@@ -1,8 +1,8 @@
 //! Faults of a connection, as TCP shows them to a program: frames arrive late, but in order and without gaps.
 //!
-//! Sent frames wait in a queue, each with the time of its sending, so that delays overlap. A cut holds the queue until
-//! it is healed or a node closes the connection. A lost frame waits for its retransmission, and so do the frames behind
-//! it. The queue is above TLS.
+//! Sent frames wait in a queue, each with the time of its sending, so that delays overlap. A cut link blocks the queue
+//! until it is healed or a node closes the connection. A lost frame waits for its retransmission, and so do the frames
+//! behind it. Frames are queued before TLS encrypts them.
 
 use std::{
     io,
@@ -51,7 +51,7 @@ impl Transport for FaultyTransport {
     fn connect<'a>(&'a self, member: &'a Member) -> Connecting<'a> {
         Box::pin(async move {
             let peer = name_crc(&member.name);
-            // Behind a cut, a connection is neither accepted nor refused.
+            // While the link is cut, the attempt to connect hangs, as in a network partition.
             self.faults.await_arrival(peer, Instant::now()).await;
             let mut connection = self.inner.connect(member).await?;
             connection.frames_out = self.faults.queued(connection.frames_out, Arc::new(peer.into()));

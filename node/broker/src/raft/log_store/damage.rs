@@ -51,7 +51,7 @@ impl LogStore {
         &self.shared.bound
     }
 
-    /// Returns the first removed entry while the log may lack entries that this node has acknowledged.
+    /// Returns the index of the first entry that recovery removed. `None` once no acknowledged entry can be missing.
     pub(crate) fn tail_in_doubt(&self) -> Option<u64> {
         self.shared
             .lost_from
@@ -115,7 +115,7 @@ impl LogStore {
         }
     }
 
-    /// Returns `None` while the entries are damaged. An error would stop the engine.
+    /// Reads and decodes entries. If they are damaged, returns `None` instead of an error, which would stop the engine.
     pub(super) async fn try_read(
         &self,
         from: u64,

@@ -1,7 +1,7 @@
 //! Follows some keys of a topic.
 //!
-//! Only a record with such a key wakes the reader, and the watch keeps the offset of the first such record. So the reader
-//! skips all other records without a search, and is not disturbed if they are deleted while it waits.
+//! Only a record with a followed key wakes the reader, and the watch keeps the offset of the first such record. So the
+//! reader skips all other records without a search, and is not disturbed if they are deleted while it waits.
 
 use wiber_protocol::line::Keys;
 use wiber_state::Committed;
@@ -23,7 +23,8 @@ pub(super) struct FollowedKeys {
 
 impl FollowedKeys {
     pub(super) fn new(replica: &Replica, topic: &str, keys: Keys) -> Self {
-        // A single key is watched as a pattern, which also matches the key itself unless a part follows a `>`.
+        // The watch takes patterns, and a literal key matches itself as a pattern. The exception is a key with parts
+        // after a `>`, so drop those parts.
         let mut parts: Vec<&str> = keys.as_str().split('.').collect();
         if let Some(at) = parts.iter().position(|part| *part == ">") {
             parts.truncate(at + 1);

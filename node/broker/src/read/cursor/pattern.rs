@@ -37,7 +37,7 @@ pub(in crate::read) struct PatternCursor {
     found_up_to: u64,
     /// Whether the last lookup reached the end of the log.
     is_end: bool,
-    /// The addresses of the first and the last delivered record, and the number of delivered records.
+    /// `(address of the first delivered record, address of the last, number delivered)`, for estimating the backlog.
     progress: Option<(u64, u64, u64)>,
     /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
@@ -74,7 +74,8 @@ impl PatternCursor {
         let (state, next) = (replica.state.read(), self.place.next_index);
         match (state.matching_records(&self.pattern, next), self.progress) {
             (Some(records), _) => records.saturating_sub(self.delivered as u64),
-            // Too many topics match to count. Assume that the rest of the log is like the delivered part.
+            // Too many topics match to count. Assume that the rest of the log has as many matches per entry as the
+            // delivered part.
             (None, Some((first, last, records))) => {
                 state.next_index().saturating_sub(next).saturating_mul(records) / (last + 1 - first)
             }
@@ -125,8 +126,9 @@ impl PatternCursor {
         }))
     }
 
-    /// If `found` is empty, fills it with the next log entries. Where the index cannot tell the entries, returns the
-    /// next records instead and moves the cursor past them. Both stay empty only at the end of the log.
+    /// If `found` is empty, fills it with the next log entries. If the records are in a chunk or are not indexed,
+    /// returns the next records instead and moves the cursor past them. `found` and the result are both empty only at
+    /// the end of the log.
     async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         share_thread().await;
         if !self.found.is_empty() {
@@ -137,7 +139,8 @@ impl PatternCursor {
         let applied = *replica.watermarks.applied().borrow();
         let first_match = self.watch.take_first();
         if std::mem::take(&mut self.is_end) {
-            // Retention may have deleted the entries that came while the cursor slept. It has missed nothing in them.
+            // Skip the entries without a match that arrived while the cursor waited. If retention has deleted them,
+            // that must not count as a loss.
             self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
         }
         let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
@@ -182,7 +185,8 @@ impl PatternCursor {
         Ok((page.count > 0).then_some(page))
     }
 
-    /// Adds the stored records of the first entry of `found`. Lines that do not fit are left for the next page.
+    /// Adds the lines of the first entry in `found` to `page`, skipping deleted records. Lines that do not fit are left
+    /// for the next page.
     fn add_lines(&mut self, page: &mut Page, lines: &Lines, state: &State) {
         let mut is_stored = state.stored_in(lines.log_id.index);
         let mut at = lines
@@ -282,8 +286,8 @@ impl PatternCursor {
             .map_or(self.found_up_to, |next| next.note.log_index);
     }
 
-    /// Drops the result of a lookup that retention or cleaning has overtaken. The next lookup finds the copies of the
-    /// records, or reports their loss.
+    /// Drops the result of a lookup after retention or cleaning has made it stale. The next lookup finds the copies of
+    /// the records, or reports their loss.
     fn forget_found(&mut self) {
         self.found.clear();
         self.is_end = false;

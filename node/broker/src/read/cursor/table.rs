@@ -6,8 +6,8 @@ use wiber_state::{Committed, Filter, Query, Selection, Start};
 use super::{PAGE_BYTES, TopicCursor};
 use crate::{read::fetch::FetchError, replica::Replica};
 
-/// A subscription selects this many records at once, which take 128 KiB. In a larger table, a key that is replaced before
-/// its turn arrives only after `LIVE`.
+/// Maximum number of records that are selected at once; the selection takes 128 KiB. A larger table is selected in
+/// steps. If a key is overwritten before its step, the client gets it only after `LIVE`.
 const SELECTED_RECORDS: u64 = 4_096;
 
 /// The part of a table that is not delivered yet.
@@ -71,7 +71,8 @@ impl TopicCursor {
                     filter: table.filter,
                     end: table.last + 1,
                     limit: SELECTED_RECORDS,
-                    // The end of the table is only valid for this topic, even if the cursor is still at offset 1.
+                    // Always check that the topic was not recreated, even at offset 1. `table.last` would be wrong for
+                    // a new topic.
                     created_index: table.unread.created_index,
                     ..self.query()
                 };

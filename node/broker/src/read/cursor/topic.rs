@@ -21,13 +21,13 @@ pub(in crate::read) struct TopicCursor {
     pub(super) topic: String,
     /// The next offset to deliver.
     next: u64,
-    /// Whether the next read begins at the topic's start if that has passed `next`.
+    /// Whether the next read skips to the oldest stored record if `next` is already deleted, instead of failing.
     follows_start: bool,
-    /// Identifies the topic that `next` refers to, once it is known.
+    /// The log index at which the topic was created, once known. It detects that the topic was recreated.
     created_index: Option<u64>,
     /// The table to deliver first, for `SUBSCRIBE --table`.
     pub table: Option<TableRest>,
-    /// The box keeps these out of the memory of other subscriptions.
+    /// The key filter, if any. Boxed, so that subscriptions without a filter stay small.
     pub(super) keys: Option<Box<FollowedKeys>>,
     pub(super) changed: watch::Receiver<u64>,
 }
@@ -98,7 +98,7 @@ impl TopicCursor {
         renderer: &Renderer,
     ) -> Result<Option<Page>, FetchError> {
         if self.table.is_some() {
-            // The box keeps this future out of the memory of every subscription.
+            // Box this future, so that it does not enlarge the future of every subscription.
             return Ok(Page::of(&Box::pin(self.table_records(replica)).await?, renderer));
         }
         if self.keys.is_some() {
@@ -143,7 +143,8 @@ impl TopicCursor {
         Query {
             limit: PAGE_RECORDS as u64,
             keys: self.keys.as_ref().map(|followed| &followed.keys),
-            // Offset 1 is still the right position after the topic has begun at 1 again.
+            // A cursor at offset 1 need not check for a recreated topic, because offset 1 is right for the new topic
+            // too.
             created_index: self.created_index.filter(|_| self.next > 1),
             ..Query::new(&self.topic, start(self.next))
         }
@@ -151,7 +152,7 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // See `query`: offset 1 refers to no particular topic.
+        // At offset 1, `created_index` may belong to an earlier topic of this name (see `query`), so forget it.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }
@@ -193,7 +194,8 @@ impl TopicCursor {
         Ok(Some(page))
     }
 
-    /// Selects the next records, if they are in their original entries and the index of these is in memory.
+    /// Selects the next records and finds their log entries. `None` if there are no records, if cleaning has moved
+    /// them, or if their index is not in memory.
     fn next_entries(&self, replica: &Replica) -> Option<(Selection, Vec<Position>)> {
         let state = replica.state.read();
         let unread = state.select(&self.query()).filter(|unread| !unread.is_empty())?;

@@ -11,9 +11,10 @@ use wiber_state::{
 use super::{Committed, FetchError, damaged, expand_each, hot};
 use crate::{read::live::LiveReader, replica::Replica};
 
-/// Without the help of the index, one step reads this many bytes of log entries.
+/// Where the index cannot find the matches, the log is scanned. One step of the scan reads this many bytes.
 const SCAN_BYTES: usize = 128 << 10;
-/// Such a step decodes no further entry once it has this many records. Records beyond a page would have to be read again.
+/// A step of a log scan decodes no further entry once it has this many records. Records beyond a page would have to be
+/// read again.
 const SCAN_RECORDS: usize = 512;
 
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
@@ -22,7 +23,7 @@ const SCAN_RECORDS: usize = 512;
 pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
-    /// The last step of retention that is known to have deleted nothing that the reader needs.
+    /// The last retention step that was checked. Up to that step, retention deleted nothing that the reader needs.
     pub(super) checked: Option<Age>,
 }
 

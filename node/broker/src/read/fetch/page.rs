@@ -1,4 +1,5 @@
-//! Fills a page with selected records, from their original log entries or from a chunk.
+//! Fills a page with selected records, from their original log entries or from a chunk. A *piece* is a byte range of an
+//! entry that can be read and cached on its own.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -17,7 +18,7 @@ use crate::{
     read::live::LiveReader,
 };
 
-/// A reader of more records reads whole entries instead of pieces.
+/// A read of up to this many records may load only pieces of an entry. A larger read loads whole entries.
 const FEW_RECORDS: usize = 16;
 
 /// Where the next records of a page are.
@@ -50,14 +51,15 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    /// Returns whether other readers may want the rest of `source`. That is likely if they shared an entry just before it.
+    /// Returns whether other readers may want the rest of `source`. This is assumed for a read of few records, if
+    /// `source` is a chunk or a nearby entry is cached.
     pub(super) fn has_neighbours(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
                 || self.outlines.around(&self.topic, &self.unread).is_some())
     }
 
-    /// Looks up the next record. Returns `None` if the topic's offsets have begun at 1 again.
+    /// Looks up the next record. Returns `None` if the topic is gone or was recreated.
     pub(super) fn source(&self, state: &State) -> Option<Source> {
         if Some(state.topics.get(&self.topic)?.created_index) != self.unread.created_index {
             return None;
@@ -106,7 +108,7 @@ impl Page {
         Ok(None)
     }
 
-    /// Adds records of an entry or a chunk that an earlier reader has left. Returns their number.
+    /// Adds records from a cached entry or chunk. Returns how many records were added.
     fn add_kept(&mut self, source: &Source) -> io::Result<usize> {
         if let Source::Chunk(place) = source {
             let kept = self.outlines.chunks.get(&(place.entry, self.topic.clone(), None));
@@ -186,8 +188,9 @@ impl Page {
         (position.note.log_index, self.topic.clone(), piece)
     }
 
-    /// Adds the records of an entry that was read before. `read` returns a range of its bytes. Returns false if the whole entry is
-    /// needed. That includes a piece that cannot be read or is damaged: reading the entry reports the cause and starts the repair.
+    /// Adds records from an entry whose layout is cached. `read` returns a byte range of the entry. Returns false if
+    /// the caller must read the whole entry. An unreadable or damaged piece also returns false, because the full read
+    /// reports the cause and starts the repair.
     fn add_known(
         &mut self,
         position: &Position,
@@ -239,7 +242,7 @@ impl Page {
         self.add_each(|offset| outline.record(offset))
     }
 
-    /// Adds records while `record_at` has the next offset. Returns their number.
+    /// Adds selected records until the page is full or `record_at` returns `None`. Returns how many were added.
     fn add_each(
         &mut self,
         record_at: impl Fn(u64) -> Option<Result<Committed, DecodeError>>,

@@ -67,7 +67,8 @@ impl Replica {
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // This test comes second, so that it also notices a cut during the search.
+        // If the time lies before the cut, search the chunks. Test this after the search above, to notice a concurrent
+        // cut.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
             place.next_index = older.map_or(0, |older| older.log_id.index);
@@ -103,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Finds the last record that `is_older`, by a binary search in the log entries from `first` on.
+    /// Finds the last record for which `is_older` is true, by a binary search in the log entries from `first` on.
     async fn last_in_entries(
         &self,
         mut first: u64,
@@ -121,7 +122,7 @@ impl Replica {
         Ok(last)
     }
 
-    /// Finds the last record that `is_older`, by a binary search in the chunks.
+    /// Finds the last record for which `is_older` is true, by a binary search in the chunks.
     async fn last_in_chunks(
         &self,
         is_older: impl Fn(&Committed) -> bool,

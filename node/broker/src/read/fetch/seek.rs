@@ -1,5 +1,5 @@
 //! Finding an offset in a topic by log index, Lamport time or cluster time. A binary search reads one record in each
-//! step. The result can be in the gap before the record that was searched for.
+//! step. If deleted offsets directly precede the wanted record, the result may be one of them.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;
@@ -61,7 +61,7 @@ impl Replica {
                     Some(record) if !condition(record) => first = beyond.min(record.offset + 1),
                     _ => beyond = middle,
                 },
-                // The topic's start has passed the record in the meantime.
+                // The record at `middle` was deleted during the search. Continue from the topic's new start.
                 Err(FetchError::OutOfRange { start, .. }) if start > middle => {
                     first = start;
                     beyond = beyond.max(start);

@@ -240,7 +240,8 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
 
 async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // A process that is ending also closes connections without a hello. Only an answer shows an older version.
+    // Record a peer without a hello as an old version only after its first answer. A process that is shutting down also
+    // closes connections without a hello.
     let mut without_hello = shared
         .connected
         .lock()
