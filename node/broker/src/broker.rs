@@ -67,7 +67,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(5);
 /// What all ports of a node share. [`Broker::live`] runs it.
 pub struct Broker {
     machine: Machine,
-    /// The small files that the scrubber writes again as they were.
+    /// The small files whose contents are remembered, so that the scrubber can restore them after damage.
     kept_files: Arc<wiber_folder::repair::KeptFiles>,
     log_dir: PathBuf,
     log_options: LogOptions,
@@ -88,7 +88,7 @@ pub struct Broker {
     formation: Arc<Mutex<Formation>>,
     refused: Arc<Mutex<Option<String>>>,
     pub(crate) board: Arc<StatusBoard>,
-    /// The board, unless a test replaces it.
+    /// The source of status reports. This is `board`, unless a test replaces it.
     pub(crate) source: Arc<dyn StatusSource>,
     stamper: Arc<Stamper>,
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
@@ -110,7 +110,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Returns the replica, also of a node that is out of service. `None` until the node has opened its log.
+    /// Returns the replica, even if the node is out of service. Returns `None` until the node has opened its log.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.get()
     }
@@ -123,7 +123,8 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // Refuse at once, before the node is marked as out of service, so that no record gets a Lamport time that is too low.
+        // If saving the Lamport clock is overdue, refuse at once instead of waiting until the node is marked as out of
+        // service. Otherwise a record could get a Lamport time that is too low.
         let late = || {
             self.local
                 .lamport
@@ -163,12 +164,12 @@ impl Broker {
         replica.map_or_else(Arc::default, |replica| self.routes.current(&replica))
     }
 
-    /// Returns the maker of this node's records.
+    /// Returns the `Stamper`, which creates records with this node's name and times.
     pub(crate) fn stamper(&self) -> &Stamper {
         &self.stamper
     }
 
-    /// Replaces what this node's `cluster.yaml` says.
+    /// Updates the settings that come from this node's `cluster.yaml`.
     pub fn set_file(&self, file: FileSummary) {
         self.local.agreement.set_own(file);
         match self.replica.get() {
@@ -181,7 +182,7 @@ impl Broker {
         self.board.touch();
     }
 
-    /// Asks the other members now, and returns the keys in which their files differ.
+    /// Asks the other nodes for their `cluster.yaml` settings, and returns the settings that differ.
     pub async fn compare_files(&self) -> Vec<Difference> {
         match self.replica.get() {
             Some(replica) => replica.compare_files().await.differences.clone(),

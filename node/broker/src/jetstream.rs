@@ -16,7 +16,7 @@ pub(crate) mod transform;
 /// The level of the `JetStream` API that `nats-server` 2.14 has.
 pub const API_LEVEL: u64 = 4;
 
-/// Returns whether a block of headers demands a level above [`API_LEVEL`], or one that is no number.
+/// Returns whether the header `Nats-Required-Api-Level` is above [`API_LEVEL`] or is not a number.
 pub fn needs_newer_api(block: &[u8]) -> bool {
     let level = headers::value(block, "Nats-Required-Api-Level").filter(|text| !text.is_empty());
     let is_met = |text: &[u8]| {

@@ -1,4 +1,4 @@
-//! What only tests and the simulation get of a broker.
+//! Methods of the broker that only tests and the simulation use.
 
 use std::{path::Path, sync::Arc};
 

@@ -35,7 +35,7 @@ const MAX_LOCAL: usize = 10_000;
 #[derive(Default)]
 pub(crate) struct Consumers {
     served: Mutex<BTreeMap<Key, Arc<NatsConsumer>>>,
-    /// The port, and the token that ends the tasks.
+    /// The attached NATS port, and the token that cancels the consumers' tasks.
     port: Mutex<Option<(Arc<dyn NatsPort>, CancellationToken)>>,
 }
 
@@ -82,7 +82,7 @@ impl Consumers {
 }
 
 impl Broker {
-    /// Returns a consumer, and starts its task if necessary. Ends the task of a deleted one.
+    /// Looks up a consumer, and starts its task if necessary. If the consumer was deleted, ends its task.
     pub(crate) fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
         match self.consumers.get(stream, name) {
             Some(served) if served.exists() => return Some(served),
@@ -120,7 +120,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Returns `None` while no port is attached.
+    /// Starts the consumer's task unless it is running, and returns the consumer. Returns `None` while no NATS port is
+    /// attached.
     fn serve_consumer(
         self: &Arc<Self>,
         replica: &Arc<Replica>,

@@ -1,4 +1,5 @@
-//! What the ports ask of consumer groups. Answers by receipt and by offset are ordinary records for [`Broker::submit`].
+//! Carries out clients' requests to consumer groups. Workers' answers to jobs do not come through here: they are
+//! ordinary records for [`Broker::submit`].
 
 mod joining;
 pub(super) mod pulling;
@@ -35,7 +36,7 @@ use crate::{
     write::{PublishResult, purpose},
 };
 
-/// Maximum number of posted changes in one commit, and the pause after a failed one.
+/// Maximum number of changes that `commit_posts` commits at once. `POST_PAUSE` is the pause after a failed commit.
 const POSTS_AT_ONCE: usize = 256;
 const POST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -65,8 +66,8 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
-/// What one client asks of groups. Every record of these requests names the client's connection, so a revocation also stops a
-/// request between two of its steps.
+/// Carries out one client's requests to groups. Every record names the client's connection, so revoking the connection
+/// also stops a request that takes several commits.
 #[derive(Clone, Copy)]
 pub(crate) struct Requests<'a> {
     broker: &'a Broker,
@@ -119,14 +120,14 @@ impl Broker {
         lines
     }
 
-    /// Returns whether this node has applied the switch to a log format with the records of jobs.
+    /// Returns whether this node has applied the switch to `JOBS_FORMAT` or a later log format.
     pub(crate) fn has_job_records(&self) -> bool {
         self.replica
             .get()
             .is_some_and(|replica| replica.log_format.current() >= JOBS_FORMAT)
     }
 
-    /// Returns the requests about groups of a client on the connection `sender`.
+    /// Returns a handle for the group requests of the client on the connection `sender`.
     pub(crate) fn requests(&self, sender: Option<Sender>) -> Requests<'_> {
         Requests {
             broker: self,
@@ -135,7 +136,8 @@ impl Broker {
         }
     }
 
-    /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
+    /// Commits *posts*: queued changes that no client waits for, such as a member's leave. A failed commit is retried,
+    /// because repeating a post is harmless.
     pub(super) async fn commit_posts(&self) -> Infallible {
         let replica: Arc<Replica> = self.loaded().await;
         loop {
@@ -160,7 +162,7 @@ impl Broker {
 }
 
 impl<'a> Requests<'a> {
-    /// Makes the joins and pulls of queues name this worker.
+    /// Attaches the description `worker` to later joins and pulls of queues.
     pub(crate) fn of_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
         Self {
             worker: Some(worker),
@@ -202,7 +204,7 @@ impl<'a> Requests<'a> {
         Ok(config)
     }
 
-    /// Pauses or resumes a group. Unlike [`Self::set_group`], it creates none.
+    /// Pauses or resumes a group. Unlike [`Self::set_group`], never creates the group.
     pub(crate) async fn pause_group(&self, key: &Key, paused: bool) -> Result<(), GroupRefusal> {
         let (start, mut changes) = (None, GroupChanges::default());
         changes.paused = Some(paused);

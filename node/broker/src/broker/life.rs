@@ -40,7 +40,8 @@ impl Broker {
     /// This function cancels `ended` just before it stops the Raft engine. The caller must serve the node's ports until
     /// then. If the engine has not started, the caller must serve them until this function returns.
     ///
-    /// The future is boxed, because the simulator would compile an `async fn` again, with all that it calls.
+    /// The future is boxed to save compile time. An `async fn`, with everything that it calls, would be compiled again
+    /// in the simulator's crate.
     pub fn live<'a>(
         &'a self,
         stop: &'a CancellationToken,
@@ -244,7 +245,8 @@ impl Broker {
                     tracing::warn!(target: "storage", "the log did not close cleanly");
                 }
             };
-            // Ending without a last flush is as safe as a crash.
+            // Limit the wait for the log to close. Skipping the last flush is safe, because it is no worse than a
+            // crash.
             let patience = if has_failed || replica.disk_hangs() {
                 longest
             } else {

@@ -16,7 +16,7 @@ use wiber_state::{Consumer, Key, State, Topic};
 use super::Broker;
 use crate::{platform::pauses::share_thread, read::topics::NAMES_PER_LOCK, replica::Replica};
 
-/// Maximum number of records that a report reads for their times. Further times stay unknown.
+/// Maximum number of records that a report reads to learn their publish times. Further times are left out.
 const MAX_TIMES: usize = 16;
 
 fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
@@ -155,8 +155,8 @@ impl Broker {
             groups,
         };
         for offset in dated_offsets(&report) {
-            // If `offset` is deleted, `fetch` returns the next record. Use its time only for a group's position, where it is
-            // the group's oldest open record.
+            // If `offset` is deleted, `fetch` returns the next record. Accept that substitute only if `offset` is a
+            // group's position, because it is then the group's oldest unfinished record.
             let is_position = report
                 .groups
                 .iter()
@@ -179,7 +179,7 @@ impl Broker {
     }
 }
 
-/// Scans the next names. Returns the last of them, or `None` at the end.
+/// Adds the next `NAMES_PER_LOCK` topics to `scan`. Returns the last topic's name, or `None` if no topics were left.
 fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<Arc<str>> {
     let state = replica.state.read();
     let start = after.map_or(Bound::Unbounded, Bound::Excluded);

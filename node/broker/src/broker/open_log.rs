@@ -65,7 +65,7 @@ impl Broker {
             };
             let text = error.to_string();
             match error {
-                // Repair the same damage only once. If it returns, the disk does not keep what is written there.
+                // Repair the same damage only once. If the damage reappears, the disk is losing writes at that place.
                 OpenError::Damaged {
                     damage: Some(damage), ..
                 } if repaired.as_ref() != Some(&text) => {

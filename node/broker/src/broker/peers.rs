@@ -1,6 +1,7 @@
 //! The connections of other nodes.
 //!
-//! Besides the one for the Raft protocol, a node may open a *side connection*. Its frames belong to the NATS port.
+//! A node opens one connection for the Raft protocol. It may also open a *side connection*, which carries the NATS
+//! port's frames.
 
 use std::io;
 
@@ -30,7 +31,7 @@ pub enum Peer {
 impl Broker {
     /// Serves the connection of another node until it ends, unless it is a side connection.
     ///
-    /// The future is boxed for the same reason as that of [`Self::live`].
+    /// The future is boxed so that the simulator's crate need not compile it again, as for [`Self::live`].
     pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, Peer> {
         let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
         Box::pin(async move {
@@ -61,7 +62,7 @@ impl Broker {
             if let Some(sender) = sender(bytes) {
                 return Some(names.of(sender));
             }
-            // The server reports an invalid frame.
+            // Ignore an invalid frame here, because the server reports it.
             let frame = Frame::decode(bytes.clone()).ok()?;
             Some(match frame.body {
                 Body::Request(Request::Hello(hello)) => hello.member.name,
@@ -97,7 +98,7 @@ fn sender(frame: &[u8]) -> Option<RaftId> {
     Some(RaftId(u64::from_le_bytes(*id)))
 }
 
-/// Returns the first frame without the sender's id, which follows it.
+/// Builds the start of a side connection's first frame. The sender appends its own id.
 fn opening(cluster: ClusterId, target: RaftId) -> BytesMut {
     let mut frame = BytesMut::from(MAGIC);
     frame.put_u128_le(cluster.0);

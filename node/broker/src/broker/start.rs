@@ -204,7 +204,7 @@ fn local(start: &Start) -> Arc<Local> {
     })
 }
 
-/// Returns the names of the Raft ids that the node's identity contains.
+/// Builds the initial map from Raft ids to node names, with this node and the cluster's founders.
 fn known_names(local: &Local) -> Arc<Names> {
     let names = Arc::new(Names::default());
     names.learn(local.identity.raft_id(), &local.member.name);

@@ -40,8 +40,8 @@ struct Files {
 }
 
 impl Broker {
-    /// Opens the log and its index. Checks the entries that the index does not cover now, because the engine reads them
-    /// before repairs can run. The scrubber checks the other entries later.
+    /// Opens the log and its index. Entries beyond the index are checked for damage right away, because the Raft engine
+    /// reads them before repairs can run. The scrubber checks the older entries later.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),
@@ -62,7 +62,8 @@ impl Broker {
         self.open_checking(fatal, 0).await
     }
 
-    /// Checks the log from the entry `from` on. Logs every torn log tail and damaged index segment that was found.
+    /// Opens the log and the index, and checks the log's entries from index `from` onwards. Logs a warning for a torn
+    /// log tail and for each damaged index segment.
     async fn open_checking(&self, fatal: mpsc::Sender<String>, from: u64) -> anyhow::Result<Files> {
         let identity = &self.local.identity;
         let formed = identity
@@ -91,7 +92,7 @@ impl Broker {
         );
         let (index_dir, limits, files) = (self.index_dir.clone(), self.state_limits, self.kept_files.clone());
         let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
-            // The engine also reads the first entry when it starts.
+            // Check the first entry for damage too, because the Raft engine reads it at startup.
             log.read(0, from, 1)?;
             if let Some(continued) = continued {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
@@ -133,7 +134,7 @@ impl Broker {
         backups
     }
 
-    /// Starts to save the versions of the other nodes, on which the format of the log depends.
+    /// Creates the `LogFormat`, and starts the task that saves which formats the other nodes support.
     fn start_log_format(
         &self,
         raft: &Raft,
@@ -324,7 +325,8 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     }
 }
 
-/// Returns the cut if a crash has come between its snapshot and the deletion of the log.
+/// Returns the cut of the log if the entries up to it are not deleted yet. That happens after a crash between the cut's
+/// snapshot and the deletion.
 fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep

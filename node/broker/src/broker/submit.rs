@@ -26,7 +26,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Write {
     pub records: Vec<Record>,
-    /// What the records take from [`Broker::input`] until they have a result.
+    /// The records' share of the memory budget [`Broker::input`], held until they have a result.
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether every node traces every step of the records.
     pub is_followed: bool,
@@ -47,7 +47,7 @@ pub(crate) enum Route {
     Reachable(Instant),
 }
 
-/// The result of submitted records, which may not be known yet. If it is dropped, records that are still in a queue are
+/// A handle for awaiting the result of submitted records. If the handle is dropped, records that are still queued are
 /// not stored.
 pub(crate) struct Pending {
     result: oneshot::Receiver<PublishResult>,
@@ -58,7 +58,7 @@ pub(crate) struct Pending {
 /// The submitted records whose effect may take further log entries.
 struct Deletions {
     replica: Arc<Replica>,
-    /// The position and the topic of each change.
+    /// `(index in the submission, topic)` for each change of a topic or stream.
     changes: Vec<(usize, Arc<str>)>,
     /// The stream of each rollup.
     rollups: Vec<Arc<str>>,

@@ -24,14 +24,15 @@ use crate::{
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// Within these limits, the pause is this many times as long as the last round took.
 const PAUSE_FACTOR: u32 = 100;
-/// A round of the leader reads at most this many records for their times, and for about this long.
+/// In one round, the leader reads at most `MOST_READS` records to learn their publish times, and stops after
+/// `READ_TIME`.
 const MOST_READS: usize = 128;
 const READ_TIME: Duration = Duration::from_millis(20);
 /// A round looks at this many lanes of a group.
 const SAMPLED_LANES: usize = 1_000;
 
-/// Counts the jobs that were lost before this start. The first round would be too late: records that have reached their age
-/// during an outage are deleted as soon as there is a leader.
+/// Counts the jobs that were lost before this node started. This must happen before the first round of sampling,
+/// because records that expired during an outage are deleted as soon as there is a leader.
 fn earlier_losses(replica: &Replica) -> Losses {
     let state = replica.state.read();
     let losses = state
@@ -44,7 +45,8 @@ fn earlier_losses(replica: &Replica) -> Losses {
     losses.collect()
 }
 
-/// Returns `None` for a group that has had nothing to do since the node's start.
+/// Collects the current facts about one group. Returns `None` if the group has had nothing to do since the node
+/// started.
 fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
     let (mut facts, mut pending) = (
         Facts {
@@ -103,7 +105,8 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
     })
 }
 
-/// Leaves out the jobs of paused lanes, and finds the limit that holds back the longest lane.
+/// Subtracts the jobs of paused lanes from the waiting count. Also notes which limit holds back the lane with the most
+/// waiting jobs.
 fn note_limits(facts: &mut Facts, lanes: &[ListedLane]) {
     let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
     facts.in_paused_lanes = facts
@@ -124,8 +127,8 @@ fn note_limits(facts: &mut Facts, lanes: &[ListedLane]) {
     facts.held_by = facts.held_by.or(why.filter(is_limit));
 }
 
-/// Reads when the oldest jobs and the newest started ones were published, beginning with the sample `first`. Returns the sample with
-/// which the next round begins.
+/// Reads publish times from the log, to fill in the age of each group's oldest job and how long its last started job
+/// has waited. Begins at `samples[first]`, and returns the index at which the next round continues.
 async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], first: usize) -> usize {
     let (mut reads, until) = (0, Instant::now() + READ_TIME);
     for at in (first..samples.len()).chain(0..first.min(samples.len())) {
@@ -136,7 +139,7 @@ async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], fi
         let Sample { line, facts, .. } = &mut samples[at];
         let mut age = async |offset, at_ms: i64| {
             reads += 1;
-            // A record that cannot be read leaves the time unknown. Reading has reported that.
+            // If the record is unreadable, the time stays unknown. The failed read has already been reported.
             let found = replica.fetch(&line.topic, offset, 1, 1).await.ok()?.pop()?;
             Some((
                 found.offset,

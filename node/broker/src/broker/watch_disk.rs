@@ -38,7 +38,7 @@ impl Broker {
                 logged_at = Some(Instant::now());
             }
             *self.board.disk.lock() = measured;
-            // The first sample comes early, so that the first messages count as growth.
+            // Measure often until the history has its first sample, so that even the first messages count as growth.
             let is_starting = history.is_empty() && !is_full;
             sleep(if is_starting { STARTING_PAUSE } else { PERIOD }).await;
         }

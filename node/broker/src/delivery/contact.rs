@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// A worker that confirms its jobs need not do so again within this time.
+/// A job that is sent within this time after a `TAKEN` counts as having reached the worker, without another `TAKEN`.
 const CONFIRMED_FOR: Duration = Duration::from_millis(5);
 /// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
 /// identifies such a library.
@@ -25,9 +25,9 @@ enum Habit {
     /// The worker gives no regular signs of life, so every job that was sent counts as having reached it.
     #[default]
     Silent,
-    /// It sends `PING` regularly, and answers its jobs.
+    /// The worker sends `PING` regularly. Its answers to jobs also count as signs of life.
     Pings,
-    /// It sends `TAKEN` before it starts a job.
+    /// The worker sends `TAKEN` before it starts a job.
     Confirms,
 }
 
@@ -35,12 +35,13 @@ enum Habit {
 struct Signs {
     habit: Habit,
     heard: Option<Instant>,
-    /// The numbers of the last delivery that was sent, and of the last one that has reached the worker.
+    /// `sent` is the number of the last delivery that was sent. `reached` is the number of the last delivery that has
+    /// reached the worker.
     sent: u64,
     reached: u64,
     /// When the worker last sent a command.
     spoke: Option<Instant>,
-    /// The member's deliveries, and the group's deadline, when they were last seen.
+    /// The member's counts of ended deliveries, as last seen. `ack_timeout_ms` is the group's timeout, as last seen.
     ended: Ends,
     ack_timeout_ms: u64,
 }
@@ -50,7 +51,8 @@ impl Signs {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
-    /// Answers come on other connections, so they show only in the group's state: as deliveries that end without a timeout.
+    /// Counts a pinging worker's answer to a job as a sign of life. Answers arrive on other connections, so they are
+    /// detected in the group's state: a delivery has ended, and none has timed out.
     fn follow_answers(&mut self, ended: Ends, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
         if self.habit == Habit::Pings && ended.0 != before.0 && ended.1 == before.1 {
@@ -62,12 +64,12 @@ impl Signs {
 #[derive(Debug, Default)]
 pub(super) struct Contact {
     signs: Mutex<Signs>,
-    /// Notified when a job is sent with another deadline than the one before.
+    /// Notified when a job is sent with a different acknowledgement timeout than the previous job.
     pub has_other_timeout: Notify,
 }
 
 impl Contact {
-    /// Notes a `PING`, or the `HOLD` from which the first pause counts.
+    /// Notes a `PING`. The initial `HOLD` command counts as the first ping.
     pub(super) fn note_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
         signs.spoke = Some(now);
@@ -89,7 +91,8 @@ impl Contact {
         signs.hear(now);
     }
 
-    /// Notes that the member has no job. Otherwise its last answer would be noticed only with the next job, and seem new.
+    /// Notes the answers of a member that holds no job now. Otherwise its last answer would be noticed only when the
+    /// next job is sent, and would be mistaken for a fresh sign of life.
     pub(super) fn note_idle(&self, ended: Ends, now: Instant) {
         self.signs.lock().follow_answers(ended, now);
     }
@@ -112,15 +115,15 @@ impl Contact {
         }
     }
 
-    /// Returns the number of the delivery after which jobs may be given back, because they have not reached the worker. The member's
-    /// oldest job has the delivery `oldest`.
+    /// Returns the number of the last delivery that has reached the worker. Later deliveries may be given back to the
+    /// group. `None` means that none may be given back. `oldest` is the delivery number of the member's oldest job.
     pub(super) fn reached(&self, oldest: u64, ended: Ends, now: Instant) -> Option<u64> {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
         match signs.habit {
             Habit::Silent => None,
-            // The worker may only be blocked by its handler. It would later run the jobs that were given back, so give none
-            // back.
+            // The worker has received its oldest job, and that job's handler may be blocking it. Give no jobs back,
+            // because the worker would still run them later.
             Habit::Pings if oldest <= signs.reached => None,
             Habit::Pings | Habit::Confirms => Some(signs.reached),
         }

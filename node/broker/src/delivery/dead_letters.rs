@@ -1,4 +1,5 @@
-//! The leader's task that writes dead letters. The state decides which records need one, but it has no bodies.
+//! The leader's task that writes dead letters. The replicated state decides which records need a dead letter, but does
+//! not hold their bodies. So this task reads each record from the log and commits the copy.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,10 +19,10 @@ const LETTERS_AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: u64 = 256 << 10;
 /// A consumer whose dead letters could not be written waits this long. The others go on.
 const PAUSE: Duration = Duration::from_secs(1);
-/// While a dead letter is due later, or this node does not lead, it checks again after this time.
+/// The polling interval while a dead letter is not due yet, or while this node is not the leader.
 const PERIOD: Duration = Duration::from_millis(50);
 
-/// Runs forever.
+/// Writes dead letters as they become due, whenever this node is the leader. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let (mut applied, mut paused) = (replica.watermarks.background_work(), BTreeMap::new());
     loop {
@@ -71,7 +72,8 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
         .collect()
 }
 
-/// Commits the first of the dead letters. Returns the consumers that must pause.
+/// Commits as many of the `due` dead letters as fit in one commit. Returns the consumers whose letters have failed,
+/// which must pause.
 async fn write_dead_letters(
     replica: &Replica,
     stamper: &Stamper,
@@ -120,7 +122,7 @@ async fn write_dead_letters(
     failed
 }
 
-/// Returns the dead letter, or the change that gives up a deleted record.
+/// Returns the record to commit for `due_letter`: the dead letter, or an `Abandon` action if the original is deleted.
 async fn record_for(
     replica: &Replica,
     stamper: &Stamper,
@@ -151,7 +153,8 @@ async fn record_for(
 }
 
 impl Replica {
-    /// Waits a moment for the dead letters of rejected records, so that a worker that has its answer can read them.
+    /// Waits briefly until the dead letters of the `rejected` records are stored, so that a worker can read them as
+    /// soon as its rejection is confirmed.
     pub(crate) async fn await_dead_letters(&self, rejected: &[(Key, u64)]) {
         let are_written = |_: &u64| {
             let state = self.state.read();
@@ -168,7 +171,7 @@ impl Replica {
                 drop(self.watermarks.applied().wait_for(are_written).await);
             }
         };
-        // The rejection is committed, so its dead letter follows in any case.
+        // Ignore a timeout. The rejection is committed, so its dead letter will be written later.
         drop(timeout(PAUSE / 2, written).await);
     }
 }

@@ -16,7 +16,8 @@ use crate::write::Stamper;
 const GROUP: &str = "dead-group";
 const OFFSET: &str = "dead-offset";
 const ID: &str = "dead-id";
-/// All headers of a dead letter. Those of an original that is a dead letter itself are replaced.
+/// The headers that a dead letter adds. If the original is itself a dead letter, its values for these headers are
+/// replaced.
 const HEADERS: [&str; 7] = [
     TOPIC,
     GROUP,
@@ -78,7 +79,8 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
     }
 }
 
-/// Returns the terms that a queue needs to redrive a job of which only the dead letter is left.
+/// Returns the job's priority and attempt limit, for its dead letter to keep. A queue needs them to redrive the job
+/// after the original is deleted.
 fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
     let terms = original.extras().terms()?;
     (key.is_queue() && DeliveryTerms::of(original) != DeliveryTerms::NONE).then(|| Terms {
@@ -162,14 +164,15 @@ pub(super) fn original_offset(letter: &Record, key: &Key) -> Option<u64> {
     header(letter, OFFSET).filter(|_| is_own)?.parse().ok()
 }
 
-/// Turns a dead letter of this consumer back into its original. One from before log format 4 keeps its own times and node.
+/// Rebuilds the original record from a dead letter of this consumer. For a letter from before log format 4, the result
+/// has the letter's times and node instead of the original's.
 pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
     let Some(offset) = original_offset(&letter.record, key) else {
         return Ok(None);
     };
     if let Some(original) = letter.record.extras().original.clone() {
         let mut original = read_original(original, letter.record, offset)?;
-        // The topic may have been restored under another name.
+        // Use the topic's current name, because it may have been restored from a backup under another name.
         original.record.topic = key.topic.clone();
         return Ok(Some(original));
     }

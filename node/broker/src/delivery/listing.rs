@@ -15,7 +15,8 @@ use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Re
 const STEP: usize = 512;
 
 impl Replica {
-    /// Counts the jobs of a consumer. Under a filter, the waiting ones are those of the last summary.
+    /// Counts the jobs of a consumer. If the consumer has a filter, the number of waiting jobs comes from the cached
+    /// summary.
     pub(crate) fn job_counts(&self, state: &State, key: &Key) -> Option<JobCounts> {
         let (consumer, now_ms) = (
             state.consumers.get(key)?,
@@ -25,7 +26,7 @@ impl Replica {
         Some(consumer.counts(key, &state.topics, now_ms, backlog))
     }
 
-    /// Like [`Self::job_counts`], but searches the records that a filter selects.
+    /// Like [`Self::job_counts`], but counts the waiting jobs now instead of using the cached summary.
     async fn current_counts(&self, key: &Key) -> Option<JobCounts> {
         let (definition, newest_below, position) = {
             let state = self.state.read();
@@ -47,7 +48,8 @@ impl Replica {
         Some(consumer.counts(key, &state.topics, now_ms, Some(backlog)))
     }
 
-    /// Lists jobs without their ids and keys. Its times are those of the replicated clock. `None` if there is no such consumer.
+    /// Lists jobs without their ids and keys. The times in the list are on the replicated clock. Returns `None` if
+    /// there is no such consumer.
     pub(crate) async fn find_jobs(&self, key: &Key, query: JobQuery) -> Option<JobList> {
         let limit = query.limit.unwrap_or(LISTED_JOBS).min(MAX_LISTED_JOBS);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);

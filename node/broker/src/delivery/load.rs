@@ -70,8 +70,9 @@ impl Replica {
         Ok(loaded)
     }
 
-    /// Reads the first of `offsets`: at least one, and up to about `max_bytes`. Returns a result for each of these, which is
-    /// `None` for a deleted record. A redriven record may be left only as its dead letter, and is read from there.
+    /// Reads a prefix of `offsets`: at least one record, and up to about `max_bytes`. Returns one item for each offset
+    /// that was read, with `None` for a deleted record. If a redriven record is deleted, it is rebuilt from its dead
+    /// letter.
     pub(crate) async fn load(
         &self,
         key: &Key,

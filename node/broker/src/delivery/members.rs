@@ -1,8 +1,8 @@
 //! A member of a consumer group on this node.
 //!
-//! The replicated state lists the member's records by the numbers of their deliveries. The node sends those after the last
-//! one that it has sent, and when the member leaves, it commits that number. So a record that was never sent loses no
-//! attempt.
+//! The replicated state gives each delivery a rising number. The node sends a member's deliveries in that order, and
+//! remembers the last number that it has sent. When the member leaves, the node commits that number, so deliveries that
+//! were never sent do not count as attempts.
 
 use std::{
     collections::BTreeSet,
@@ -21,8 +21,8 @@ use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
 
-/// A member may leave as soon as its acknowledgement is confirmed. A record waits this long before its last attempt, so
-/// that it is not sent to such a member and becomes a dead letter unseen.
+/// The pause before a record's last attempt is sent. A member may leave as soon as its previous acknowledgement is
+/// confirmed. Without the pause, the record could go to that member and become a dead letter without being processed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
 /// Before log format 4, an unreadable record comes back at once. So its member waits this long before it reads again.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
@@ -31,7 +31,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 pub enum MembershipEnd {
     /// The member must join again, perhaps at another node.
     NotLeader,
-    /// A member that extends its records has let one time out, or the leader took its node for lost. It must join again.
+    /// The member was removed and must join again. Either one of its records timed out although the member extends
+    /// their deadlines, or the leader considered its node lost.
     TimedOut,
     /// The group was deleted.
     NoSuchGroup,
@@ -44,11 +45,11 @@ pub struct Membership {
     pub(crate) token: u64,
     local: Arc<LocalMember>,
     contact: Arc<Contact>,
-    /// Whether the log may have the member.
+    /// Whether the replicated state may contain this member. If so, dropping the membership must commit a `Leave`.
     pub(crate) may_be_known: bool,
     /// The deliveries whose nacks are not applied yet.
     nacked: BTreeSet<u64>,
-    /// The number of the last delivery that the client has taken, if it has said so.
+    /// The number of the last delivery that the client keeps after a `stop`. `u64::MAX` until then.
     taken: u64,
     /// The task that extends the member's records, if the client has asked for it.
     holding: Option<AbortOnDropHandle<()>>,
@@ -60,14 +61,15 @@ pub struct Feed {
     token: u64,
     local: Arc<LocalMember>,
     contact: Arc<Contact>,
-    /// The numbers of the last delivery that was read, and of the last reported skip.
+    /// `read` is the number of the last delivery that was read. `skips` is the number of the last reported skip of
+    /// deleted records.
     read: u64,
     skips: u64,
     extends: bool,
     must_pause: bool,
 }
 
-/// What a member has to be sent.
+/// The next output for a member's client.
 pub enum News {
     /// The first and last offset of records that were deleted before their delivery.
     Skipped(u64, u64),
@@ -91,7 +93,7 @@ impl Membership {
         }
     }
 
-    /// Returns `None` unless this node's state has the member.
+    /// Creates the feed of this member's records. Returns `None` if this node's state does not contain the member.
     pub(crate) fn feed(&self) -> Option<Feed> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key)?;
@@ -107,7 +109,8 @@ impl Membership {
         })
     }
 
-    /// Extends each of the member's records for up to `longest`, while the membership lasts.
+    /// Starts a task that keeps extending the deadline of each of the member's records, for at most `longest` per
+    /// record. The task ends with the membership.
     pub fn hold(&mut self, longest: Duration) {
         let holding = Holding {
             replica: self.replica.clone(),
@@ -127,7 +130,8 @@ impl Membership {
         }
     }
 
-    /// Notes that the jobs that were sent so far have reached the worker. Returns whether the node holds them.
+    /// Notes that the worker has received all jobs that were sent so far. Returns whether this node extends their
+    /// deadlines on the worker's behalf.
     pub fn note_taken(&self) -> bool {
         self.contact.note_taken(Instant::now());
         self.holding.is_some()
@@ -141,8 +145,9 @@ impl Membership {
             .post(&self.key, WorkAction::Drain { token: self.token });
     }
 
-    /// Drains, and gives back the records after the one with this receipt, or else all. They lose no attempt. Returns `false` if
-    /// the receipt is not of this group.
+    /// Stops further deliveries, and gives back the records that were delivered after the receipt `after`. If `after`
+    /// is `None`, gives back all records. These attempts do not count. Returns `false` if the receipt belongs to
+    /// another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         let receipts = self.replica.receipts(&self.key.topic, &self.key.name);
         let Some(taken) = after.map_or(Some(0), |text| Some(receipts.parse(text)?.delivery)) else {
@@ -152,7 +157,8 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Before log format 4, a returned record makes room for another one. So the drain comes last.
+        // Post the drain last. Before log format 4, each returned record lets the member receive another record, which
+        // would undo an earlier drain.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members
@@ -183,7 +189,8 @@ impl Membership {
         self.local.sent.load(Relaxed).min(self.taken)
     }
 
-    /// Returns an answer to each of the member's deliveries whose number `is_meant`.
+    /// Builds an answer with `verdict` for each delivery that the member holds and that `is_meant` selects by its
+    /// number.
     fn answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key);
@@ -203,8 +210,8 @@ impl Membership {
         let Some(group) = state.consumers.get(&self.key) else {
             return false;
         };
-        // The client cannot know of a delivery that is not sent yet. So its nack refers to an earlier delivery, which has
-        // timed out.
+        // Ignore the nack if the record's current delivery has not been sent yet. The client must then mean an earlier
+        // delivery, which has timed out.
         let delivery = group
             .held_by(self.token, offset)
             .filter(|delivery| *delivery <= self.local.sent.load(Relaxed));
@@ -282,9 +289,10 @@ impl Feed {
         }
     }
 
-    /// Reads the next records, up to about `max_bytes`. There may be none. A failure other than
-    /// [`FetchError::Incomplete`] ends the membership as a fault of this node, for which no job is to blame. An unreadable
-    /// record is a failure only if the member runs no job, and another node may be able to read it.
+    /// Reads the next records, up to about `max_bytes`. The result may be empty. Any error except
+    /// [`FetchError::Incomplete`] ends the membership, and is blamed on this node rather than on a job. An unreadable
+    /// record causes an error only if the member is running no job and the cluster has other nodes, which may be able
+    /// to read it.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
@@ -331,7 +339,8 @@ impl Feed {
         self.read = grants.last().map_or(self.read, |grant| grant.sequence);
     }
 
-    /// Decides how to go on after a `page` without a readable record.
+    /// Handles a `page` in which no record was readable. If the member is running no job and the cluster has other
+    /// nodes, ends the membership so that the client can join elsewhere.
     fn pass_unreadable(&mut self, error: std::io::Error, page: &[Grant]) -> Result<(), FetchError> {
         let replica = &self.reader.replica;
         let oldest = self.reader.group(&replica.state.read()).and_then(|group| {
@@ -349,7 +358,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Looks at the group, and at the member's next unread deliveries.
+    /// Calls `look` with the group and the member's next unread deliveries. Fails if the membership has ended.
     fn look<T>(&self, look: impl FnOnce(&Consumer, &[Grant]) -> T) -> Result<T, MembershipEnd> {
         let state = self.reader.replica.state.read();
         let group = self.reader.group(&state).ok_or(MembershipEnd::NoSuchGroup)?;

@@ -49,7 +49,8 @@ impl Prospect {
         !self.plan.offsets.is_empty() || self.plan.has_other_effects()
     }
 
-    /// Waits until the consumer may have work, for `longest` at most. `changed` must watch the topic since before the plan.
+    /// Waits until the consumer may have work, for at most `longest`. `changed` must have been subscribed to the topic
+    /// before the plan was made, so that no change is missed.
     pub(crate) async fn wait(
         &self,
         replica: &Replica,

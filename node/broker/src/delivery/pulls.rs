@@ -1,6 +1,6 @@
 //! A pull: takes records of a group without a membership, and waits if there are none.
 //!
-//! A waiting pull writes nothing. It commits its request only when this node's state has something for it.
+//! A waiting pull writes nothing to the log. It commits a request only when this node's state shows records to deliver.
 
 use std::{
     collections::BTreeMap,
@@ -22,13 +22,14 @@ use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, r
 /// Maximum number of a group's waiting pulls that watch its state. The others queue, so that one new record does not make all
 /// of them commit.
 const WATCHING_PULLS: usize = 4;
-/// A waiting pull repeats its search whenever it wakes. It commits the search after this many offsets without a match.
+/// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
+/// search them again each time it wakes.
 const UNCOMMITTED_SEARCH: u64 = 512;
 /// A pull gives back the records beyond this size. The state can grant too much, because it knows only the average size of
 /// records without a key.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
-/// The turns of the waiting pulls of each group.
+/// One semaphore per group, which lets `WATCHING_PULLS` waiting pulls watch the state at a time.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
 
@@ -46,7 +47,8 @@ impl Turns {
     }
 }
 
-/// The records of a pull. If it is dropped before [`Self::into_jobs`], they lose no attempt.
+/// The records that a pull has received. If this value is dropped before [`Self::into_jobs`], the records go back to
+/// the group and their attempts do not count.
 pub struct Pulled {
     replica: Arc<Replica>,
     pub(crate) key: Key,
@@ -73,8 +75,9 @@ impl Pulled {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Waits until this node has applied the committed pull, and reads its records. Returns whether it found any. Fails if
-    /// all are unreadable, unless this is the cluster's only node and the log format allows putting them off.
+    /// Waits until this node has applied the committed pull, and reads its records. Returns whether any record was
+    /// read. Fails if all records are unreadable. The exception is a single-node cluster whose log format can defer
+    /// such records.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {
@@ -128,7 +131,8 @@ impl Drop for Pulled {
 }
 
 impl Replica {
-    /// Returns what a pull must wait for, or `None` if a commit would deliver or would bring the search further.
+    /// Returns what a pull must wait for. Returns `None` if the pull should be committed now, because it would deliver
+    /// records or advance the search.
     pub(crate) fn pull_obstacle(
         &self,
         key: &Key,
@@ -136,7 +140,8 @@ impl Replica {
     ) -> Result<Option<Prospect>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
-            // The request switches the log format, which converts the group.
+            // If the group exists in its form from before log format 3, commit the pull anyway. That switches the log
+            // format, which converts the group.
             let old = state.groups.get(&key.topic, &key.name);
             return old
                 .map(|_| None)

@@ -1,5 +1,6 @@
-//! The text of a receipt: four hexadecimal numbers. The first is a hash of the cluster's id and the group's names, so a
-//! receipt of another group or of the cluster before a restore is never current.
+//! Formats and parses receipts. A receipt's text consists of four hexadecimal numbers. The first is a hash of the
+//! cluster id, the topic and the group name. So a receipt is rejected if it belongs to another group, or dates from
+//! before the cluster was restored.
 
 use std::fmt;
 

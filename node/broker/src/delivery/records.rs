@@ -1,6 +1,6 @@
-//! Completes the records of jobs with what only the log has: their data, results and errors.
+//! Loads the parts of a job that are stored only in the log: its data, its result and its errors.
 //!
-//! Many jobs are read together, in the order of the log, because neighbours share their entries.
+//! Many jobs are read together, in log order, because neighbouring jobs are often in the same log entry.
 
 use std::{collections::BTreeMap, io};
 
@@ -41,12 +41,12 @@ pub(crate) enum Detail {
     End,
 }
 
-/// A job with its records from the log. Those that were deleted a moment ago are missing.
+/// A job with its data, result and errors from the log. A record that was deleted just before the read is `None`.
 pub(crate) struct Loaded {
     pub view: JobView,
     pub data: Option<Record>,
     pub result: Option<Record>,
-    /// For each attempt.
+    /// The error of each attempt, if it has one.
     errors: Vec<Option<Record>>,
 }
 
@@ -106,7 +106,8 @@ impl Replica {
             self.add_facts(&mut view, data.as_ref());
             let result = match view.result {
                 StoredResult::Note(offset) => record_at(&notes, offset),
-                // The topic may have begun at offset 1 again.
+                // Check that the result's key is the job's id. The topic may have restarted at offset 1, so the offset
+                // could belong to another job's result.
                 StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {
                     view.record.id.is_empty() || found.extras().key.as_ref() == Some(&view.record.id)
                 }),
@@ -169,7 +170,7 @@ impl Replica {
             .await?;
             unread = &unread[page.len()..];
             for mut committed in page.into_iter().flatten() {
-                // The body would keep its whole log entry in memory.
+                // Copy the body, because the original slice would keep its whole log entry in memory.
                 committed.record.body = committed.record.body.to_vec().into();
                 found.insert(committed.offset, committed);
             }
@@ -179,7 +180,7 @@ impl Replica {
 
     async fn load_delayed(&self, origins: Vec<Origin>) -> Result<BTreeMap<Origin, Record>, FetchError> {
         let mut records = origins.is_empty().then(Vec::new);
-        // Cleaning may move the records between the look-up and the read.
+        // Retry if cleaning has moved the records between the look-up and the read.
         while records.is_none() {
             let (first_index, origins) = (self.complete_state().await?.index.first_index(), origins.clone());
             records = Box::pin(self.read_files(first_index, move |reader| copies(reader, &origins))).await?;
@@ -201,7 +202,7 @@ fn preview(bytes: &[u8]) -> Option<String> {
 }
 
 impl Loaded {
-    /// Returns all that a search for a text looks at.
+    /// Returns the job's fields and bodies that a text search covers.
     pub(super) fn texts(&self) -> impl Iterator<Item = &[u8]> {
         let record = &self.view.record;
         let short = [&record.name, &record.key, &record.unique, &record.error]
@@ -214,12 +215,13 @@ impl Loaded {
             .chain(long.map(|found| &found.body[..]))
     }
 
-    /// Returns why a done job lacks its result, unless its handler has returned nothing.
+    /// Returns why a done job's result is missing. Returns `None` if the result is present, or if the handler returned
+    /// nothing.
     pub(crate) fn missing_result(&self) -> Option<&str> {
         match (&self.result, self.view.result) {
             _ if self.view.record.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
-            // Only the group remembers such a job, and it knows nothing of results.
+            // A job without an end time is known only from its group's state, which does not track results.
             (None, StoredResult::None) if self.view.record.ended_ms.is_none() => Some(UNRECORDED),
             (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
             (None, StoredResult::NoRoom) => Some(NO_ROOM),
@@ -279,8 +281,8 @@ impl Loaded {
     }
 }
 
-/// Returns an error from the line on that names its kind. A traceback begins with frames, which say little in a list.
-/// If no line names the kind, a long error has its cause in the last line.
+/// Shortens an error for a list by skipping the leading frames of a traceback. The result starts at the last line that
+/// contains `kind`. If no line does, a long error is reduced to its last line.
 fn cause_of<'a>(error: &'a str, kind: Option<&str>) -> &'a str {
     if kind.is_some_and(|kind| error.starts_with(kind)) {
         return error;

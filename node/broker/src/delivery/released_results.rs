@@ -1,7 +1,9 @@
-//! Serves the programs that expect a job's result in `results.<queue>`, under the job's id.
+//! Serves programs built on older libraries, which expect a job's result in the topic `results.<queue>`, with the job's
+//! id as its key. A result in that form is called *released*.
 //!
-//! A job that such a program has published gets a real message there. A job that came by `ENQUEUE` does not, because that would
-//! cost every job a key. Instead, a read or a subscription of exactly its key gets a record that is made from the job's note.
+//! If an older library has published the job, its result is really stored in that topic. The result of a job from
+//! `ENQUEUE` is not, because every job would then cost a key. Instead, a read or subscription of exactly that key gets
+//! a synthetic record, built from the note that has the job's result.
 
 use std::sync::Arc;
 
@@ -69,8 +71,8 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
 }
 
 impl Replica {
-    /// Returns the record for a read of the key `id` of `topic`, if that asks for a result which the topic does not have.
-    /// The record has the topic's next offset.
+    /// Builds a synthetic result record for a read of the key `id`, if `topic` is `results.<queue>` and does not store
+    /// that job's result. The record gets the topic's next offset.
     pub(crate) async fn result_as_record(
         &self,
         topic: &str,
@@ -119,7 +121,8 @@ impl Replica {
     }
 }
 
-/// Gives a subscription to one key of `results.<queue>` the results of the jobs with that id.
+/// Supplies synthetic result records to a subscription that follows one key of `results.<queue>`. The key is a job's
+/// id.
 pub(crate) struct ResultFeed {
     replica: Arc<Replica>,
     queue: String,
@@ -131,7 +134,7 @@ pub(crate) struct ResultFeed {
 }
 
 impl ResultFeed {
-    /// Returns `None` for another topic.
+    /// Creates a feed for the job `id`. Returns `None` unless `topic` has the form `results.<queue>`.
     pub(crate) fn new(replica: &Arc<Replica>, topic: &str, id: &str, wants_stored: bool) -> Option<Self> {
         let queue = topic.strip_prefix(RESULTS_PREFIX)?.to_owned();
         let mut feed = Self {
@@ -148,7 +151,8 @@ impl ResultFeed {
         Some(feed)
     }
 
-    /// Returns the serial of the id's job if that is done, and makes [`Self::changed`] wait for the next change.
+    /// Returns the serial of the newest job with this id, if that job is done. Also arms [`Self::changed`] for the next
+    /// change.
     fn look(&mut self) -> Option<u64> {
         let state = self.replica.state.read();
         let job = newest(&state, &self.queue, &self.id).map(|view| view.record);

@@ -1,4 +1,5 @@
-//! Waits for the ends of jobs. A wait lives only on its node, sleeps until an applied entry signals its job, and costs no commit.
+//! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and costs no commit. It sleeps until
+//! an applied log entry wakes it.
 //!
 //! A node may be behind the leader. If a job with a known serial is done, that is final, so the node answers at once. Any
 //! other answer could be outdated: the job may have been stored or retried since, or its id reused. In these cases, the node
@@ -27,16 +28,17 @@ use crate::{
     replica::Replica,
 };
 
-/// A node that has waits and applies nothing for this long confirms that it is not cut off.
+/// If a node has waits and applies no entry for this long, it checks that it can still reach the leader.
 const QUIET: Duration = Duration::from_secs(1);
-/// The waits fail if that is not confirmed within this time, which is enough for an election.
+/// The waits fail if the node cannot confirm within this time that it is current. The time is long enough for an
+/// election.
 const PATIENCE: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// One step looks at this many waits at most, and takes no further result at this size.
+/// One step checks at most `STEP_WAITS` waits, and stops early once their results reach `STEP_BYTES`.
 const STEP_WAITS: usize = 512;
 const STEP_BYTES: u64 = 64 << 10;
 
-/// Why this node cannot go on with waits. Another node may.
+/// Why this node cannot continue to serve waits. The client can try another node.
 #[derive(Debug, thiserror::Error)]
 pub enum WaitError {
     #[error("this node cannot confirm that it is current: {0}")]
@@ -49,22 +51,23 @@ pub enum WaitError {
 pub(crate) struct Wait {
     queue: String,
     job: JobRef,
-    /// Whether the job need not be stored yet.
+    /// Whether to keep waiting if the job has not been enqueued yet.
     is_ahead: bool,
     /// If set, the jobs of other users count as unknown.
     owner: Option<String>,
-    /// Whether this node has been current since the wait began.
+    /// Whether this node has confirmed, after the wait began, that it has caught up with the leader.
     is_confirmed: bool,
-    /// The id of the group in which the job was seen open.
+    /// The id of the queue's group when the job was seen unfinished. If the id changes, the queue was deleted.
     group: Option<u64>,
-    /// The id of the group whose older jobs were searched at the confirmation.
+    /// The id of the queue's group when `confirm_waits` searched for the job. If the id changes, the search must be
+    /// repeated.
     searched_group: Option<u64>,
     signal: Option<Signal>,
 }
 
 /// What a look at the state has found for a wait.
 enum Finding {
-    /// `None` for an unknown job.
+    /// The wait is over. Holds the ended job, or `None` if the job is unknown.
     End(Option<Box<JobView>>),
     Sleep(Signal),
     Unconfirmed,
@@ -146,7 +149,7 @@ impl Waits {
         self.all.lock().len()
     }
 
-    /// Replaces a wait with the same tag.
+    /// Adds a wait, replacing any wait with the same tag.
     pub(crate) fn add(&self, tag: u64, wait: Wait) {
         self.remove(tag);
         self.all.lock().insert(tag, wait);
@@ -165,7 +168,8 @@ impl Waits {
         self.listener.woken().await;
     }
 
-    /// Confirms that this node is current whenever waits need that. It must run beside [`Self::take_ended`], and returns only an error.
+    /// Confirms that this node is current whenever a wait needs that. Must run concurrently with [`Self::take_ended`].
+    /// Returns only on failure.
     pub(crate) async fn keep_confirming(&self) -> Result<Infallible, WaitError> {
         loop {
             let applied = self.replica.applied_index();
@@ -173,7 +177,7 @@ impl Waits {
                 Box::pin(self.confirm_waits()).await?;
                 continue;
             }
-            // All connections share one confirmation.
+            // Skip the check if any connection of this node has made one recently.
             let is_recent = self
                 .replica
                 .waits_confirmed_at
@@ -232,7 +236,8 @@ impl Waits {
         Ok(())
     }
 
-    /// Looks at some of the waits that were woken, and returns those that have ended. `None` stands for an unknown job.
+    /// Checks up to `STEP_WAITS` woken waits. Returns `(tag, job)` for each wait that has ended, with `None` for an
+    /// unknown job.
     pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<Loaded>)>, FetchError> {
         share_thread().await;
         let (mut ended, mut by_queue, mut bytes) = (Vec::new(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), 0);

@@ -22,15 +22,15 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// How often a node with members checks that it keeps up.
 const STANDING_PERIOD: Duration = Duration::from_millis(500);
 
-/// On a full disk, a holder is excused this long before its deadline.
+/// On a full disk, the leader removes a holder this long before its deadline, and refunds the holder's attempts.
 const EXCUSE_AHEAD_MS: u64 = 250;
 
-/// How long a node may be silent or behind before it loses its members.
+/// Returns how long a node may be silent or behind before the leader removes its group members.
 fn patience(replica: &Replica) -> Duration {
     replica.timings.election_timeout_max * 4
 }
 
-/// What a leader with a majority has seen of a node with members.
+/// The leader's observations of a node that serves group members.
 #[derive(Clone, Copy)]
 struct Watched {
     since: Instant,
@@ -40,7 +40,7 @@ struct Watched {
 
 type Lagging = BTreeMap<Arc<str>, Watched>;
 
-/// Runs forever. `node` is the name of this node.
+/// Regularly removes the group members that no connection serves. Runs forever. `node` is the name of this node.
 pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     let (mut applied, mut lagging) = (replica.watermarks.applied(), Lagging::new());
     loop {
@@ -53,20 +53,20 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
             return;
         }
         replica.await_period(PERIOD).await;
-        // A leave may be on its way.
+        // Skip this round if the state may be outdated: a member's `Leave` may still be queued or not applied yet.
         if replica.local_members.has_posts() || !replica.is_caught_up() {
             continue;
         }
         let began = Instant::now();
         excuse_holders(&replica);
-        // Nobody knows which records such a member has received, so all their attempts count.
+        // It is unknown which records a lost member has received, so all of its deliveries count as attempts.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {
             replica
                 .local_members
                 .post(&key, WorkAction::Leave { token, parting });
         }
-        // With very many members, this task must not take a noticeable share of the time.
+        // Sleep 100 times as long as the check took, so that this task stays cheap even with very many members.
         sleep((began.elapsed() * 100).min(patience(&replica))).await;
     }
 }
@@ -133,7 +133,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
     lost.map(|(key, token, ..)| (key, token)).collect()
 }
 
-/// Returns whether this leader has lost `node`.
+/// Returns whether this leader considers `node` lost: it has left the cluster, refuses connections, or has been silent
+/// or behind for too long.
 fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging: &mut Lagging) -> bool {
     let (found, committed) = replica.raft.state(|state| {
         let found = state.members().find(|(_, member)| member.name == **node);
@@ -163,7 +164,7 @@ fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging:
 /// Ends this node's memberships when it has not been able to keep up for a while. Runs forever.
 pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
-    // An election can take half the patience.
+    // Wait longer than an election, which can take half of `patience`.
     let longest = patience(&replica) * 3 / 4;
     loop {
         replica.await_period(STANDING_PERIOD).await;

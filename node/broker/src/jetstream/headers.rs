@@ -33,8 +33,8 @@ pub fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     Some(value).filter(|value| !value.is_empty())
 }
 
-/// Returns the first value of the header `name` and the block without it, if the block has that header. Its name may have
-/// any case, because some clients change it.
+/// Removes the header `name`, and returns `(its first value, remaining block)`. Ignores the case of the name, because
+/// some clients change the case.
 pub fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
     let is_it = |key: &[u8]| key.eq_ignore_ascii_case(name.as_bytes());
     let (_, value) = fields(block).find(|(key, _)| is_it(key))?;
@@ -58,7 +58,8 @@ fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     fields(block).filter_map(|(key, value)| str::from_utf8(key).ok().zip(str::from_utf8(value).ok()))
 }
 
-/// Returns the headers of a block that a record can have, and the block itself unless they restore it exactly.
+/// Converts a header block for storage. Returns `(headers that are valid in a record, raw block)`. The raw block is
+/// `None` if the headers reproduce it byte for byte.
 pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
     let mut headers = Vec::new();
     for (key, value) in parse(block).take(MAX_HEADERS) {
@@ -91,7 +92,7 @@ pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         || render(&record.headers, record.body.len()),
         |block| with_origin(block, record),
     );
-    // This is how NATS clients know a deleted key.
+    // NATS clients recognise a deleted key by the header `KV-Operation: DEL`.
     let tombstone: Added<'_> = if record.extras().ends_key {
         &[("KV-Operation", &"DEL")]
     } else {
@@ -100,7 +101,8 @@ pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
     with(with(block, tombstone), added)
 }
 
-/// A dead letter has the block of its original. Adds the headers that say where it comes from.
+/// Adds the `dead-*` headers to `block` if `record` is a dead letter. The stored block lacks them, because it was
+/// copied from the original.
 fn with_origin(block: &[u8], record: &Record) -> Vec<u8> {
     if record.group_op.is_none() {
         return block.to_vec();
@@ -132,7 +134,8 @@ pub fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
     block
 }
 
-/// Returns the block of a stored message that is sent outside a consumer, with the headers that say where it is.
+/// Returns the header block for a stored message that is sent without a consumer. Adds headers with the message's
+/// stream, subject, sequence and time.
 pub fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
     let time = super::times::time_text(Some(record.corrected_us));
     let place: Added<'_> = &[
@@ -168,7 +171,7 @@ pub fn subject_of(record: &Record) -> Cow<'_, str> {
     subject.chars().map(encoded).collect::<String>().into()
 }
 
-/// Leaves `room` for the body, which most callers append.
+/// Formats `headers` as a block. Reserves `room` extra bytes for the body, which most callers append.
 fn render(headers: &[(String, String)], room: usize) -> Vec<u8> {
     if headers.is_empty() {
         return Vec::new();

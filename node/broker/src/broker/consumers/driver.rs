@@ -1,9 +1,10 @@
 //! Delivers the messages of one NATS consumer to the pulls that wait on this node.
 //!
-//! Each round plans the next messages from this node's state and reads them. A local consumer then counts and sends
-//! them. For a replicated consumer, the node commits a request for that many messages, and sends those that applying
-//! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
-//! it is sent, and no two nodes send the same attempt. [`Grants`] makes the requests.
+//! The task works in *rounds*. Each round plans the next messages from this node's state and reads them. A local
+//! consumer then counts and sends them. For a replicated consumer, the node commits a request for that many messages.
+//! Applying the request *grants* messages to the node, which sends them. The grants differ from the plan if another
+//! node was faster. So every delivery is in the log before it is sent, and no two nodes send the same attempt.
+//! [`Grants`] makes the requests.
 
 mod advance;
 mod sending;
@@ -38,9 +39,11 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The pause after a round that has failed at a message which this node cannot read.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
-/// With more push consumers than this, each checks less often.
+/// A push consumer without a subscriber pauses between its checks for one. The pause grows by one `RETRY_PAUSE` per
+/// this many push consumers.
 const CHECKS_PER_PAUSE: usize = 1_000;
-/// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
+/// Nodes take turns to request messages. For each node ahead of it, a node waits for the heartbeat interval divided by
+/// this number.
 const TURNS_PER_HEARTBEAT: u32 = 25;
 /// The longest wait between two plans. Other consumers can free room under the cluster's limit of pending messages without
 /// waking this task.
@@ -51,13 +54,13 @@ type Records = BTreeMap<u64, Option<Record>>;
 
 /// The next round of a consumer, according to this node's state.
 struct Round {
-    /// The pulls that were added before the plan.
+    /// The total demand of the pulls that had arrived when the plan was made.
     wants: Wants,
     prospect: Prospect,
     revision: u64,
     /// The grants that the plan would get.
     grants: Vec<Grant>,
-    /// The number of nodes whose turn comes first, and the number of all nodes that want messages.
+    /// `(nodes whose turn comes before this node's, all nodes that want messages)`.
     turns: (usize, usize),
     /// With the replay policy `original`, the time of the consumer's creation.
     replays_until_us: Option<i64>,
@@ -85,12 +88,13 @@ struct Driver<'a> {
     advance: Option<advance::Advance<'a>>,
     /// Until when no advance request is made, because the last one was refused.
     refused_until: Instant,
-    /// This node has applied all that was committed when this number of pulls had been added.
+    /// The number of pulls for which this node's state is fresh enough: the node has applied everything that was
+    /// committed before those pulls arrived.
     current_for: u64,
-    /// The remaining messages according to an expensive count, and until when that is used.
+    /// Caches an expensive count: `(remaining messages, expiry of the cached value)`.
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
-    /// Whether a read has failed, so that the next request waits for its messages.
+    /// Set after a failed read. The next round then reads its messages before it requests them.
     reads_first: bool,
     pace: Pace,
     /// A revision of the consumer, and the offset below which it has no new message.
@@ -186,7 +190,8 @@ impl Driver<'_> {
             Demand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
             Demand::Unbound(subscribed) => {
                 self.wait(subscribed).await?;
-                // Most subscriptions are for other subjects, and there may be thousands each second.
+                // Pause if the consumer still has no subscriber. Every new subscription wakes this task, and there may
+                // be thousands per second for other subjects.
                 let config = served.config().ok_or(DeliveryError::Deleted)?;
                 let is_unbound = matches!(served.receivers.demand(served, &config), Demand::Unbound(_));
                 let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();
@@ -242,7 +247,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// `config` is that of the consumer's `revision`. Returns `None` if the consumer is deleted.
+    /// Plans the next round. `config` is the consumer's configuration at `revision`. Returns `None` if the consumer is
+    /// deleted.
     fn plan(&mut self, wants: Wants, config: &ConsumerConfig, revision: u64) -> Option<Round> {
         let (served, key) = (self.served, &self.served.key);
         let (pause, node) = (config.pause_left(served.now_us()), served.broker.stamper.node());
@@ -253,7 +259,7 @@ impl Driver<'_> {
                 due_in: pause,
                 ..Prospect::default()
             };
-            // A pause may have begun since the configuration was read.
+            // Plan again if the consumer has changed since `config` was read, because it may have been paused.
             prospect.plan.is_unfinished = consumer.revision != revision;
             if pause.is_none() && !prospect.plan.is_unfinished {
                 let mut known = if self.searched.0 == revision {
@@ -277,8 +283,8 @@ impl Driver<'_> {
                 );
                 let plan = &prospect.plan;
                 self.searched = (revision, plan.skip_to);
-                // Do not record the search's progress while the same pulls keep waiting, because a later filter may want
-                // these messages.
+                // Do not record the search's progress while the same pulls keep waiting. The consumer's filter may
+                // still change to include the skipped messages.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
@@ -317,7 +323,7 @@ impl Driver<'_> {
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
         }
-        // With enough messages for everybody, no node needs to wait.
+        // Nodes take turns and share the messages only if there may be too few for all of them.
         if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.prospect.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
@@ -336,7 +342,7 @@ impl Driver<'_> {
             let (granted, records) =
                 tokio::join!(biased; self.grants.request(request, wants.added), served.load(offsets));
             self.reads_first = records.is_err();
-            // `send` reads what is missing, and reports the error.
+            // Ignore a failed read here: `send` reads the missing records again, and reports the error.
             return self.send(granted?, records.unwrap_or_default()).await;
         }
         let records = served.load(offsets).await?;
@@ -349,7 +355,7 @@ impl Driver<'_> {
             .take_while(|grant| !is_readable(grant))
             .count();
         if unreadable > 0 {
-            // Only a granted message can be put off.
+            // Request the unreadable messages anyway, because `send` can defer only messages that were granted.
             let granted = self
                 .grants
                 .request(round.request(unreadable), wants.added)

@@ -1,4 +1,5 @@
-//! Requests the grants of a replicated NATS consumer, and returns those that this node does not send.
+//! Requests messages for a replicated NATS consumer. A *grant* is a committed permission for this node to send one
+//! message. Grants that the node does not send are given back.
 //!
 //! A grant spends a delivery attempt as soon as it is committed, but this node learns of it only by applying the
 //! request. So a task has one open request at a time. If the result is overdue, the task asks the leader for the grants,
@@ -73,10 +74,12 @@ pub(super) struct Grants<'a> {
     open: Option<Open>,
     /// If the open request is an advance request, the leader that has it.
     advanced_to: Option<Leader>,
-    /// The last request whose grants came from the leader. They must not be returned again when it is applied.
+    /// The last request whose grants were fetched from the leader and given back. They must not be given back again
+    /// when this node applies the request.
     fetched: Option<u64>,
     must_catch_up: bool,
-    /// The grants to return. No request is made while there are any, so they belong to a few requests at most.
+    /// The grants to give back or to acknowledge. The list stays short, because no new request is made until it is
+    /// empty.
     unsent: Vec<(u64, Ack)>,
 }
 
@@ -98,14 +101,15 @@ impl<'a> Grants<'a> {
         (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
     }
 
-    /// Returns the unsent grants to the consumer, or else waits for the result of the open request.
+    /// Commits the answers in `unsent`. If there are none, waits for the result of the open request instead.
     pub(super) async fn settle(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
         }
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
-        // If the result is unknown, a repetition could return an attempt that another node has sent in the meantime.
+        // Retry only if the commit has certainly failed. After an unknown result, a retry could give back an attempt
+        // that another node has sent in the meantime.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
@@ -159,8 +163,8 @@ impl<'a> Grants<'a> {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
-    /// Waits for the next result that this node applies. Returns it if it belongs to the open request. The grants of an
-    /// earlier request are given back.
+    /// Waits until this node applies any of this task's requests. Returns the result if that is the open request. The
+    /// grants of an earlier request are given back.
     pub(super) async fn receive_any(&mut self) -> Option<Granted> {
         let delivery = self.mailbox.next().await;
         for &(offset, attempts) in &delivery.exhausted {

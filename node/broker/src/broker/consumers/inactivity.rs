@@ -1,5 +1,5 @@
-//! A consumer's `inactive_threshold`. This node deletes an unused local consumer. `apply` deletes a replicated one, so each
-//! node regularly marks it as used while it has clients.
+//! Deletes consumers that are unused for their `inactive_threshold`. This node deletes a local consumer itself. `apply`
+//! deletes a replicated consumer, so each node that has clients of the consumer regularly marks it as used.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use wiber_protocol::stream_op::ConsumerOp;
 use super::NatsConsumer;
 use crate::{broker::Route, platform::runtime};
 
-/// Number of checks per `inactive_threshold` whether the consumer is in use.
+/// How many times per `inactive_threshold` the node checks whether the consumer is in use.
 const CHECKS: u32 = 4;
 const SHORTEST_CHECK: Duration = Duration::from_millis(10);
 
@@ -26,7 +26,8 @@ impl NatsConsumer {
             let was_pulled = self.pulled.notified().now_or_never().is_some();
             let was_waited_for = self.receivers.forget_abandoned();
             if was_waited_for {
-                // A push consumer may have lost its subscriber, and must wait for the next one.
+                // Wake the delivering task: a push consumer may have lost its subscriber, and must then wait for a new
+                // subscriber.
                 self.has_demand.notify_one();
             }
             match (self.is_local, was_pulled || was_waited_for) {
@@ -41,7 +42,7 @@ impl NatsConsumer {
                     continue;
                 }
             }
-            // A new definition may have a shorter threshold.
+            // Wake early if the consumer is redefined, because the new threshold may be shorter.
             drop(timeout((inactive / CHECKS).max(SHORTEST_CHECK), self.redefined.notified()).await);
         }
     }

@@ -1,7 +1,7 @@
 //! Sends advisories and republished messages to the subscribers of core NATS.
 //!
-//! Every node learns of them by applying the log. Only the leader that wrote an entry sends its news, so that it arrives in
-//! the log's order and at most once.
+//! These messages are called *news*. Every node learns of them by applying the log. Only the leader that wrote an entry
+//! sends the entry's news, so subscribers get news in log order and at most once.
 
 use wiber_protocol::record::Record;
 use wiber_state::{Advisory, News};
@@ -14,9 +14,10 @@ use crate::{
 };
 
 impl Broker {
-    /// Runs forever.
+    /// Sends the news of each applied entry that this node has written as the leader. Runs forever.
     pub(super) async fn spread_news(&self, replica: &Replica, port: &dyn NatsPort) {
-        // A restarted leader can continue its term, and applies entries again whose news it has sent.
+        // Skip the entries that were in the log at startup. A restarted leader can continue its term, and would
+        // otherwise send their news again.
         let replayed = replica.log.last().map_or(0, |last| last.index);
         loop {
             let (entry, all) = replica.deliveries.news.next().await;
@@ -35,7 +36,7 @@ impl Broker {
         }
     }
 
-    /// Sends an advisory to its subscribers. A stream gets it as a leader task instead.
+    /// Sends an advisory to its core NATS subscribers. Storing the advisory in a stream is a separate leader task.
     pub(super) fn advise(&self, port: &dyn NatsPort, advisory: &Advisory) {
         let body = advisory::json(advisory, self.stamper.moment().corrected_us);
         port.advise(&advisory.subject(), body.as_bytes());

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A consumer that is later than this, for example because nobody pulled, does not hurry to catch up.
+/// If a message is overdue by more than this, for example because nobody pulled, pacing restarts from now instead of
+/// catching up.
 const MAX_DELAY: Duration = Duration::from_millis(50);
 
-/// The time of the newest released message, and when it was due.
+/// `(publish time of the last released message in microseconds, instant at which it was due)`.
 #[derive(Default)]
 pub(super) struct Pace(Option<(i64, Instant)>);
 
 impl Pace {
-    /// Returns how many of the next messages, which have these times, are due. Fails with the time to wait for the first.
-    /// Messages after `until_us` are not held.
+    /// Returns how many of the next messages are due, given their publish times `times_us`. If none is due, the error
+    /// is the time to wait. Messages published after `until_us` are always due.
     pub(super) fn take(
         &mut self,
         times_us: impl Iterator<Item = i64>,

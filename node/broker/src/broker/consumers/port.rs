@@ -1,8 +1,8 @@
 //! What the broker needs of the NATS port in order to deliver. The port knows the clients and their wire. The broker
 //! decides which messages go out, and when.
 //!
-//! The port numbers the pulls of a consumer in the order of their arrival. `added` is a count of these: the pulls with
-//! lower numbers had arrived by then.
+//! The port numbers a consumer's pulls in order of arrival. A parameter `added` is the number of pulls that had arrived
+//! at some earlier moment. So "the first `added` pulls" leaves out all pulls that arrived later.
 
 use std::{any::Any, sync::Arc};
 
@@ -37,25 +37,28 @@ pub trait NatsPort: Send + Sync {
 
 /// The pulls of one consumer that wait on this node. The subscription of a push consumer is a pull without an end.
 ///
-/// The broker may call these methods while it has locked the consumer. So they must not lock it, except [`Self::run`].
+/// The broker may call these methods while it holds the consumer's lock. So no method except [`Self::run`] may take
+/// that lock.
 pub trait Receivers: Any + Send + Sync {
     /// Keeps the timers of the pulls, forever. It runs in the task that delivers.
     fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()>;
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_>;
 
-    /// Returns how many of `offers` the first `added` pulls would take. If the first offer fits none, ends these pulls.
+    /// Returns how many of `offers` the first `added` pulls would accept. If the first offer is too large for all of
+    /// those pulls, ends them.
     fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
 
     /// Sends `offers` in order to the first `added` pulls, until these take no more. Returns how many were sent.
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
 
-    /// Tells the non-waiting pulls among the first `added` that there are no messages. That answer needs a state that is
-    /// newer than the pull, which only the first `current_for` pulls have. Returns false if a pull must wait for a newer
-    /// state.
+    /// Answers "no messages" to the no-wait pulls among the first `added` pulls. Only the first `current_for` pulls may
+    /// get that answer, because this node's state may be too old for later pulls. Returns false if a pull must wait for
+    /// a newer state.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
-    /// Notifies [`NatsConsumer::demand_signal`] whenever the pull with this number may have lost its client. `None` ends that.
+    /// Watches the pull `serial`, and notifies [`NatsConsumer::demand_signal`] whenever that pull may have lost its
+    /// client. `None` stops watching.
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>);
 
     /// Counts the pulls whose clients still listen, without the subscription of a push consumer.
@@ -70,7 +73,7 @@ pub trait Receivers: Any + Send + Sync {
 /// Why pulls end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// This node cannot deliver now. Only the pulls that do not wait end.
+    /// This node cannot deliver now. No-wait pulls end, and the other pulls keep waiting.
     Failure,
     Deletion,
     Shutdown,
@@ -79,14 +82,14 @@ pub enum Ending {
 /// What the receivers of a consumer take now.
 pub enum Demand<'a> {
     None,
-    /// Pulls wait, but their clients must read first.
+    /// Pulls are waiting, but their clients must first read the output that was already sent.
     Congested,
     /// A push consumer has no subscriber. The future completes at the next subscription to any subject.
     Unbound(Notified<'a>),
     Messages(Wants),
 }
 
-/// The sum of the waiting pulls.
+/// The combined demand of the waiting pulls.
 #[derive(Clone, Copy)]
 pub struct Wants {
     pub messages: u64,

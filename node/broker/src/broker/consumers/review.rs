@@ -1,4 +1,5 @@
-//! Keeps this node's tasks in step with the log: consumers come and go, streams change, and the node begins or ends to lead.
+//! Starts and ends the consumers' tasks as the log creates and deletes consumers. One pass over the tasks is
+//! a *review*. Also tells the NATS port when streams or this node's leadership change.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -17,7 +18,8 @@ use crate::{
 /// cost.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
-/// Forgets the port and the consumers when it is dropped. They refer back to the [`Broker`], so they would keep it alive.
+/// A guard that clears the broker's port and consumers on drop. They hold references to the [`Broker`], and that cycle
+/// would keep it alive.
 struct Attached(Arc<Broker>);
 
 impl Drop for Attached {

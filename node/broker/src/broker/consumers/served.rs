@@ -29,11 +29,11 @@ pub struct NatsConsumer {
     /// The id of a replicated consumer, or the id of a local consumer's stream.
     pub(super) id: u64,
     pub(super) is_local: bool,
-    /// Locked before the replicated state and before the receivers.
+    /// Lock order: take this lock before those of the replicated state and of the receivers.
     pub(super) own: Mutex<Own>,
     /// Whether the last attempt to deliver has failed.
     pub(super) is_failing: AtomicBool,
-    /// The consumer's revision at the last review.
+    /// The consumer's revision when `review_consumers` last ran.
     pub(super) reviewed: AtomicU64,
     pub(super) has_demand: Arc<Notify>,
     pub(super) pulled: Notify,
@@ -47,8 +47,8 @@ pub(super) struct Own {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// A number of resets, and the offset below which a waiting pull has found no new message since then. A
-    /// wider filter does not bring back what was passed.
+    /// `(reset count, offset)`: a waiting pull has found no new message below the offset. This holds only while the
+    /// consumer's reset count is unchanged. Widening the filter does not bring the skipped messages back.
     pub searched: (u64, u64),
 }
 
@@ -102,7 +102,7 @@ impl NatsConsumer {
         self.is_local
     }
 
-    /// Returns what [`NatsPort::receivers`] has made for this consumer, if it has this type.
+    /// Returns this consumer's receivers from [`NatsPort::receivers`], downcast to `T`.
     pub fn receivers<T: Receivers>(&self) -> Option<&T> {
         (&*self.receivers as &dyn Any).downcast_ref()
     }

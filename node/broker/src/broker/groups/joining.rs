@@ -23,11 +23,11 @@ use crate::{
 /// What a client asks for when it joins a group.
 pub struct Joining {
     pub key: Key,
-    /// Where a new group starts. An existing group keeps its position. Without a start, the group must exist.
+    /// Where a new group starts. An existing group keeps its position. If `None`, the group must already exist.
     pub start: Option<SubscribeStart>,
     pub settings: NewGroup,
     pub limits: MemberLimits,
-    /// Whether the member extends its records. Such a member needs log format 3.
+    /// Whether the member extends the deadlines of its records. That needs log format 3.
     pub extends: bool,
     pub address: Option<SocketAddr>,
 }
@@ -76,7 +76,7 @@ impl Requests<'_> {
             return Ok(joined);
         }
         match self.join_engine(replica, &joining, own).await {
-            // The group was deleted at the same moment.
+            // The group was deleted during the join. `NotLeader` makes the client join again, which creates the group.
             Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)) if joining.start.is_some() => {
                 Err(GroupRefusal::NotLeader)
             }

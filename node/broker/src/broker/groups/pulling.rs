@@ -14,12 +14,14 @@ use crate::{
     replica::Replica,
 };
 
-/// A pull searches for this long even if it does not wait. A filter may have to pass many records.
+/// How long a pull may search for records, even if the client does not want to wait. A filter may have to skip many
+/// records.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// The pause after a commit that delivered nothing. This node's state may be behind, or its clock ahead.
 const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
-/// A pull whose record is submitted. If it is dropped, its jobs lose no attempt.
+/// A pull whose request has been submitted. If this value is dropped, the jobs go back to the group and their attempts
+/// do not count.
 pub struct BegunPull {
     pub max: u64,
     pulled: Pulled,
@@ -67,7 +69,8 @@ impl Requests<'_> {
     ) -> Result<Option<Pulled>, GroupRefusal> {
         let mut give_up = pin!(give_up);
         if !matches!(replica.pull_obstacle(key, self.knows_steps()), Ok(None)) {
-            // An empty answer must not come from a node that is behind.
+            // Catch up with the leader first, so that a node that is behind does not wrongly answer that there are no
+            // jobs.
             replica.await_read_index().await?;
         }
         if let Ok(pulled) = self.try_pull(replica, key, max).await? {

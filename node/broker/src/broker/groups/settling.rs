@@ -19,7 +19,7 @@ use crate::{
 /// A request for all dead letters begins no further step after this time. Its client then sends the next request.
 const REQUEST_TIME: Duration = Duration::from_millis(500);
 
-/// One request.
+/// The state of one request to redrive or drop dead letters.
 struct Settling<'a> {
     requests: Requests<'a>,
     replica: &'a Replica,
@@ -30,8 +30,8 @@ struct Settling<'a> {
 }
 
 impl Requests<'_> {
-    /// Redrives or drops those of `letters` whose offsets are `within` a range. If no group has the name in `key`, it
-    /// means the NATS consumer.
+    /// Redrives or drops the selected dead letters whose offsets are in the range `within`. If no group has the name in
+    /// `key`, the NATS consumer of that name is used.
     pub(crate) async fn settle(
         &self,
         replica: &Replica,
@@ -65,7 +65,8 @@ impl Requests<'_> {
             result: Settled::default(),
         };
         if replica.log_format.current() < 3 {
-            // This commit switches the format, or is refused.
+            // Settling needs log format 3. Commit an empty request first, which either switches the format or is
+            // refused.
             self.change_group(
                 &request.key,
                 WorkAction::Settle {
@@ -96,7 +97,7 @@ impl Requests<'_> {
 }
 
 impl Settling<'_> {
-    /// Checks every offset before it changes anything.
+    /// Redrives or drops the dead letters at `offsets`. Validates all offsets before changing anything.
     async fn named(&mut self, mut offsets: Vec<u64>, mut within: Range<u64>) -> Result<(), GroupRefusal> {
         offsets.sort_unstable();
         offsets.dedup();
@@ -136,7 +137,8 @@ impl Settling<'_> {
                 let is_last = parked.len() < STEP_LETTERS;
                 self.commit(parked).await?;
                 if is_last {
-                    // A request that worked with older nodes must not switch the log format.
+                    // Settling given-up messages needs log format 4. Skip them in an older format, so that this request
+                    // does not trigger a switch.
                     if self.replica.log_format.current() >= 4 {
                         self.given_up(None).await?;
                     }
@@ -154,7 +156,8 @@ impl Settling<'_> {
         Ok(())
     }
 
-    /// Settles the messages that a NATS consumer has given up without a dead letter: all, or those with the `named` offsets.
+    /// Redrives or drops the messages that a NATS consumer has given up without writing a dead letter. `named` selects
+    /// offsets, and `None` means all such messages.
     async fn given_up(&mut self, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
         let all: Vec<_> = self
             .replica

@@ -17,8 +17,8 @@ const STEP_JOBS: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
-    /// Returns the queue if a declaration would change none of its settings. Also returns whether the declaration has new
-    /// values to remember as declared by code.
+    /// Returns `Some((queue, has_news))` if the declaration would change none of the queue's settings. A queue also
+    /// remembers which values the application's code has declared, and `has_news` says that those would change.
     pub(crate) fn declared(
         &self,
         name: &str,
@@ -44,7 +44,7 @@ impl Requests<'_> {
         by: Option<Declarer>,
     ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
-        // A declaration must not make the log switch to format 5.
+        // Use `DeclareBy` only if the log already has format 5, because a declaration must not trigger that switch.
         let action = match by.filter(|_| self.broker.has_job_records()) {
             Some(by) => WorkAction::DeclareBy(by, changes),
             None => WorkAction::Declare(changes),
@@ -74,7 +74,7 @@ impl Requests<'_> {
         Ok(key)
     }
 
-    /// Makes retrying jobs due now, and returns their number.
+    /// Makes retrying jobs due now. Returns how many jobs were affected.
     pub(crate) async fn run_jobs(
         &self,
         replica: &Replica,
@@ -121,8 +121,8 @@ impl Requests<'_> {
         Ok(count)
     }
 
-    /// Cancels jobs, and returns their number. Also drops the dead jobs among the named offsets, or the dead job that parks
-    /// the named key.
+    /// Cancels jobs, and returns how many were cancelled. Selected jobs that are dead are dropped. For a key, that is
+    /// the dead job which parks the key.
     pub(crate) async fn cancel_jobs(
         &self,
         replica: &Replica,
@@ -180,7 +180,7 @@ impl Requests<'_> {
         Ok(count)
     }
 
-    /// Returns the number of dismissed harms.
+    /// Sets which of a group's warnings (`harms`) are dismissed. Returns how many are dismissed.
     pub(crate) async fn dismiss(
         &self,
         replica: &Replica,

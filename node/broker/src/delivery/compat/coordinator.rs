@@ -60,7 +60,7 @@ pub(crate) struct Plan {
     pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
-    /// The offsets in `deliver` whose attempt is already counted, because it was never sent.
+    /// The offsets in `deliver` that reuse an earlier attempt, which the log has counted but which was never sent.
     pub counted: BTreeSet<u64>,
     /// The records to move to the dead-letter topic, each with the reason why its last delivery failed, if known.
     pub dead_letters: Vec<(DeliveredRecord, Option<DeliveryFailure>)>,
@@ -187,8 +187,8 @@ impl Coordinator {
     /// Takes a record away from a member that does not want to process it, so that the record is redelivered. Returns
     /// `false` if the member did not hold the record.
     pub(crate) fn nack(&mut self, member: MemberId, offset: u64) -> bool {
-        // The member cannot know of a delivery that is not sent yet. So its nack refers to an earlier delivery, which has
-        // timed out.
+        // Ignore the nack if the record's current delivery has not been sent yet. The member must then mean an earlier
+        // delivery, which has timed out.
         let is_unsent = self.pending_acks.get(&offset).is_some_and(|pending_ack| {
             let delivery = pending_ack.delivery;
             self.history.unsent.contains(DeliveredRecord { offset, delivery })

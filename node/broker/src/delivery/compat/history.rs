@@ -20,7 +20,7 @@ pub(super) struct History {
     pub coordinator_start: Duration,
     /// Identifies the member that joined last.
     pub last_member: MemberId,
-    /// The times count from the start of the history.
+    /// The group's events, with times relative to the start of the history.
     pub events: Events,
     pub unsent: Unsent,
     /// The failed deliveries of earlier coordinators, by offset. At most [`GROUP_WINDOW`].

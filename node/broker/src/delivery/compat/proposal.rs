@@ -77,7 +77,7 @@ impl Proposer {
             records.push(self.op(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // Even without a new count, the commit is needed: it shows that this node is still the leader.
+            // Commit even if `offsets` is empty, because the commit proves that this node is still the leader.
             let offsets = plan.ranges();
             records.push(self.op(GroupAction::Deliver { offsets }));
         }

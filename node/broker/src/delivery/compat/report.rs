@@ -95,7 +95,8 @@ pub(super) fn describe(
     })
 }
 
-/// Converts the times of a history that began `age` ago.
+/// Converts the times in `report` to cluster time. They are relative to the start of the group's history, which was
+/// `age` ago.
 pub(super) fn to_cluster_time(report: &mut GroupReport, replica: &Replica, age: Duration) {
     let age_us = i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
     let began_ms = (replica.cluster_clock.moment().corrected_us - age_us) / 1_000;

@@ -146,12 +146,14 @@ impl Task {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
-            // The next coordinator must learn that the records of the last plan were not sent.
+            // End only when no plan is in flight, so that the history tells the next coordinator which records were
+            // never sent.
             if self.is_unused() && requests.is_empty() && in_flight.is_none() {
                 return None;
             }
             match self.check(in_flight.is_none()) {
-                // The switch has converted the group, so the members must join again.
+                // The switch to log format 3 has moved the group out of this coordinator's control, so the members must
+                // join again.
                 Checked::NoSuchGroup if replica.log_format.current() >= 3 => {
                     return Some(MembershipEnd::NotLeader);
                 }
@@ -236,7 +238,7 @@ impl Task {
         let Some(view) = self.proposer.view(&state) else {
             return Checked::NoSuchGroup;
         };
-        // The generation returns to 0 when a deleted topic is forgotten.
+        // Refresh the topic's generation, because it returns to 0 when the state forgets a deleted topic.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.observe(now, view);
         if !may_plan || now < self.retry_at {

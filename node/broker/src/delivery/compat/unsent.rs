@@ -1,7 +1,8 @@
 //! The deliveries that are counted in the log and have not reached a client's connection yet.
 //!
-//! A member may leave between the count and the sending. The next member then gets the record under the same count, so
-//! that the record loses no attempt. Only the leader knows this: after a change of leader, every count stands.
+//! A member may leave after the log has counted a delivery attempt, but before the record is sent. The next member then
+//! gets the record with the same attempt number, so no attempt is lost. This is tracked only in the leader's memory, so
+//! after a change of leader, unsent attempts count too.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Decides when a consumer that has run dry asks for its next messages in advance, which saves them a commit.
+//! Decides when a consumer with no messages left makes an *advance request*. Such a request waits at the leader, so
+//! that the next messages are delivered without an extra commit.
 //!
 //! The request is made for the pull whose turn it is, and withdrawn as soon as that pull ends or its client leaves.
 
@@ -15,7 +16,7 @@ const ACTIVE_US: i64 = 1_500_000;
 /// A request is withdrawn this long before its pull expires.
 const MARGIN: Duration = Duration::from_millis(20);
 
-/// What an advance request was made for.
+/// The pull (`serial`) and the consumer revision for which an advance request was made, and the request's expiry.
 pub(super) struct Advance<'a> {
     served: &'a NatsConsumer,
     serial: u64,
@@ -81,7 +82,8 @@ impl Driver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // This only claims a turn. Otherwise another node's advance requests would get every message.
+            // Request 0 messages, only to enter this node into the rotation of nodes. Otherwise another node's advance
+            // requests would get every message.
             (0, latest)
         } else {
             return false;

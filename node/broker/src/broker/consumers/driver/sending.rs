@@ -1,4 +1,4 @@
-//! Sends the messages of a round to the waiting pulls, each with the number of those that remain.
+//! Sends the messages of a round to the waiting pulls. Each message tells the client how many messages remain after it.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use crate::{
     observe::counters::count_many,
 };
 
-/// A count of the remaining messages that took several steps is used for this long.
+/// How long an expensive count of the remaining messages is cached.
 const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Returns the messages of `grants` that no request has committed. `remaining` messages follow them.
+/// Builds the offers for `grants` that are planned but not committed. `remaining` is the number of messages after the
+/// last grant.
 pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<Offer<'a>> {
     let offer = |(at, grant): (usize, &Grant)| {
         Some(Offer {
@@ -42,7 +43,7 @@ impl NatsConsumer {
         else {
             return;
         };
-        // The plan has also numbered the messages that were deleted since.
+        // Renumber the deliveries, because messages that were deleted since the plan have left gaps.
         for (sequence, offer) in (consumer.progress.delivered.0 + 1..).zip(&mut offers) {
             offer.grant.sequence = sequence;
         }
@@ -116,7 +117,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Adds the missing records of a delivery with `new` first attempts, and counts the messages after it.
+    /// Loads the delivery's records that `records` lacks. Returns how many messages remain after the delivery. `new` is
+    /// the number of first attempts in the delivery.
     async fn prepare(
         &mut self,
         delivery: &Delivery,
@@ -133,7 +135,8 @@ impl Driver<'_> {
         Ok(self.remaining(delivery.next, new).await? + in_lanes)
     }
 
-    /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
+    /// Counts the undelivered messages, starting at the offset `from`. `taken` is the number of messages delivered
+    /// since the previous count.
     pub(super) async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, DeliveryError> {
         let (served, replica) = (self.served, &self.served.replica);
         let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below()));

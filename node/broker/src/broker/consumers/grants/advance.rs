@@ -1,4 +1,6 @@
-//! Makes and withdraws a consumer's advance request (see `write/advances.rs`). It counts as the one open request.
+//! Makes and withdraws a consumer's *advance request*: a request for messages that waits at the leader until messages
+//! arrive (see `write/advances.rs`). A consumer's task has at most one open request, and an advance request counts as
+//! that request.
 
 use futures_util::FutureExt as _;
 use tokio::{task::unconstrained, time::Instant};
@@ -16,15 +18,17 @@ impl Grants<'_> {
         self.advanced_to.is_some()
     }
 
-    /// Leaves `request` with the leader, for the first `added` pulls. Returns false if that is not possible. Otherwise the
-    /// caller must [`Self::withdraw`] it before another request, and after [`crate::Timings::advance`] at the latest.
+    /// Asks the leader to keep `request` until messages arrive for the first `added` pulls. Returns false if that is
+    /// not possible. Otherwise the caller must [`Self::withdraw`] the request before making another, and within
+    /// [`crate::Timings::advance`].
     pub(in crate::broker) async fn request_in_advance(
         &mut self,
         request: DeliveryRequest,
         added: u64,
     ) -> bool {
         let (replica, leader) = (&self.served.replica, self.served.replica.leader());
-        // If this node is cut off, it must still return an attempt before that times out.
+        // Make no advance request if the acknowledgement timeout is short. If this node is cut off, it needs time to
+        // give back a granted attempt before the attempt times out.
         if self.must_catch_up || self.patience() < replica.timings.read_index {
             return false;
         }
@@ -64,7 +68,8 @@ impl Grants<'_> {
         may_be_kept
     }
 
-    /// Ends the advance request. If the leader may have appended it, returns its result or leaves it to [`Self::settle`].
+    /// Withdraws the advance request. Returns the result if this node has already applied the request. If the leader
+    /// may have appended the request, it stays open for [`Self::settle`].
     pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);

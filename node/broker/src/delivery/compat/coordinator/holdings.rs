@@ -1,4 +1,4 @@
-//! What a coordinator tells about its members. Nothing here changes a decision.
+//! Read-only reports about a coordinator's members and the records that they hold.
 
 use std::time::Duration;
 

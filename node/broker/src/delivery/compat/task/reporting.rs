@@ -32,7 +32,7 @@ pub(super) fn note_leaving(
 }
 
 impl Task {
-    /// Notes the dead letters that were stored. Their outcomes are the last ones.
+    /// Adds the stored dead letters to the group's history. The last items of `outcomes` belong to `offsets`.
     pub(super) fn note_dead_letters(&mut self, now: Duration, offsets: &[u64], outcomes: &[PublishOutcome]) {
         let outcomes = &outcomes[outcomes.len().saturating_sub(offsets.len())..];
         for (offset, outcome) in offsets.iter().zip(outcomes) {

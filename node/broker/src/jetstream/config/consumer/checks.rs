@@ -203,7 +203,8 @@ impl ConsumerConfig {
             (400, 10080),
             "consumer in push mode can not set max waiting",
         )?;
-        // A watcher gets the stream's limit without asking for it.
+        // Ignore a `max_ack_pending` that equals the stream's limit. A consumer without acknowledgements, such as a
+        // bucket's watcher, inherits that value without asking for it.
         let has_own_limit =
             self.max_ack_pending > 0 && self.max_ack_pending != stream.consumer_limits.max_ack_pending;
         require(
