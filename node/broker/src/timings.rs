@@ -1,5 +1,5 @@
-//! How long a node waits for the other nodes. The word `network` in `cluster.yaml` selects all of these times together,
-//! because some of them must be the same on all nodes, and most depend on each other.
+//! How long a node waits for the other nodes. The setting `network` in `cluster.yaml` selects all of these times
+//! together, because some of them must be the same on all nodes, and most depend on each other.
 //!
 //! The Raft engine has two rules. A heartbeat counts only if it is answered within one heartbeat interval. A vote counts
 //! only if it is answered within the shortest election timeout, and the voter answers after a flush.
@@ -14,8 +14,8 @@ pub struct Timings {
     pub network: NetworkKind,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// Each follower picks a random election timeout between these two. After the last message from a leader, it waits
-    /// for the longest election timeout plus this timeout, and then starts an election.
+    /// The range from which each follower picks a random timeout. A follower starts an election when the leader has
+    /// been silent for `election_timeout_max` plus that timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
     /// When another voter asks whether the leader is lost, this node watches the leader for this long before it answers
@@ -49,8 +49,8 @@ pub struct Timings {
     pub forward_connect: Duration,
     /// How long forwarded records still wait for the old leader's answer after a new term has begun.
     pub forward_late_answer: Duration,
-    /// A member that has not answered the leader for this time counts as failed. An answer can be one heartbeat old and
-    /// is measured from its request.
+    /// A member that has not answered the leader for this time counts as failed. The time must exceed a heartbeat
+    /// interval plus a round trip, because an answer's age counts from the request.
     pub member_silence: Duration,
     /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
     /// itself normally ends sooner.
@@ -119,7 +119,7 @@ static WAN: Timings = Timings {
 };
 
 impl Timings {
-    /// Returns how long the leader may append an advance request.
+    /// Returns how long an advance request stays valid on the leader (see `write/advances.rs`).
     pub fn advance(&self) -> Duration {
         self.read_index / 2
     }
@@ -131,8 +131,8 @@ impl Timings {
         }
     }
 
-    /// Returns the time after which a leader without the answers of a majority accepts no more records. Voters reject
-    /// ordinary elections for the same time after a message from the leader.
+    /// Returns the length of the leader's lease. A leader that no majority has answered for this long accepts no more
+    /// records. Voters reject ordinary elections for the same time after a message from the leader.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout_max
     }

@@ -53,7 +53,8 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// Returns the cost of applying `record`, in units of a plain record. Some records visit many keys or messages.
 pub fn weight(record: &Record) -> usize {
     let extras = record.extras();
-    // The length of the subjects that the message's expectation and rollup match with keys.
+    // The total length of the subjects that `apply` must match against keys: a wildcard in `expect_subject`, and the
+    // subject of a rollup.
     let matched_bytes = extras.stream_message.as_ref().map_or(0, |message| {
         let expected = message
             .expect_subject
@@ -166,10 +167,9 @@ struct PendingBatch {
     records: Vec<Record>,
     /// The total size of the records.
     bytes: usize,
-    /// The sum of their [`weight`]s.
+    /// The sum of the records' [`weight`]s.
     weight: usize,
-    /// The records that were taken out because they need a newer log format: the position of each when it was taken, and
-    /// its outcome.
+    /// The records that were removed because they need a newer log format, as `(position at removal, outcome)`.
     refused: Vec<(usize, PublishOutcome)>,
 }
 
@@ -194,7 +194,7 @@ impl PendingBatch {
         self.submissions.is_empty()
     }
 
-    /// Returns about how much of the log the records take.
+    /// Returns the approximate size of the records in the log, in bytes.
     fn log_bytes(&self) -> u64 {
         self.bytes as u64 + self.records.len() as u64 * disk_space::RECORD_BYTES
     }
@@ -205,8 +205,8 @@ impl PendingBatch {
             .any(|(_, submission)| submission.is_followed)
     }
 
-    /// Returns how many of `all` slots the batch takes. A large message travels alone, so that heartbeats do not wait long
-    /// behind it.
+    /// Returns how many of the `all` in-flight slots this batch occupies. A large batch takes several or all slots, so
+    /// that heartbeats do not queue behind too much data.
     fn slots(&self, all: usize) -> u32 {
         let slots = (self.bytes / (2 * BATCH_BYTES) * 2).clamp(1, all);
         u32::try_from(slots).unwrap_or(1)
@@ -223,8 +223,9 @@ impl PendingBatch {
             .all(|(_, submission)| submission.reply.is_closed())
     }
 
-    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock, and `format` the
-    /// applied log format, which every member reads. A batch that crosses a switch keeps the older encoding.
+    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock, and
+    /// `format` the applied log format, which every member reads. If the format switches before the batch is appended,
+    /// the batch keeps the older encoding.
     fn encode(&mut self, clock_ms: u64, format: u32) -> Bytes {
         let records = std::mem::take(&mut self.records);
         Batch { clock_ms, records }.encode_for(format)
@@ -309,7 +310,7 @@ impl Publisher {
         }
     }
 
-    /// Commits records of the leader of `term` itself, and waits for the result.
+    /// Commits records that this node has created as the leader of `term`, and waits for the result.
     pub(crate) async fn commit(&self, term: u64, records: Vec<Record>) -> PublishResult {
         let (submission, result) = Submission::new(term, records);
         self.lead(submission).await;

@@ -71,7 +71,8 @@ impl SharedIdentity {
         self.0.formed.get()
     }
 
-    /// Returns the cluster as other nodes are told: without the awaited nodes that have joined since it was formed.
+    /// Returns the description of the cluster that is sent to other nodes. Its `awaited` list omits the nodes that have
+    /// joined since the cluster was formed.
     pub(crate) fn introduction(&self) -> Option<FormedCluster> {
         let formed = self.formed()?;
         Some(FormedCluster {

@@ -1,5 +1,5 @@
-//! Asks the other members what their `cluster.yaml` says, and keeps the settings in the log equal to those that follow from
-//! the answers ([`crate::agreement`]).
+//! Polls the other members for their `cluster.yaml`. The leader derives retention and limits from the answers
+//! ([`crate::agreement`]), and commits them when they change.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,10 +27,10 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged when it has lasted this many periods, because the machines get a new file one after the other.
 const QUIET_PERIODS: u32 = 5;
-/// Voters with an older release cannot report their `cluster.yaml`. For this long after its start, a node waits for their
-/// upgrade instead of deleting by its own file alone. A longer wait could fill the disks.
+/// Voters with an older release cannot report their `cluster.yaml`. For this long after its start, a node waits for
+/// their upgrade before it shortens the retention without their answers. A longer wait could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
-/// A cluster is called new until its replicated clock shows a day.
+/// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_MS: u64 = 86_400_000;
 /// The first log format that has [`Upkeep::Policy`].
 const POLICY_FORMAT: u32 = 4;
@@ -107,7 +107,7 @@ impl Replica {
         Some(())
     }
 
-    /// Applies what is known of the files to this node, and returns how they differ.
+    /// Updates this node's maximum message size from the known files, and returns how the files differ.
     pub(crate) fn apply_files(&self) -> Arc<Comparison> {
         let (agreement, membership) = (self.agreement(), self.raft.state(|state| state.membership()));
         agreement.set_max_message_bytes(self.agreed().policy.max_message_bytes);
@@ -179,8 +179,9 @@ impl Replica {
         poll.decide(policy, limits, max_ended_jobs)
     }
 
-    /// Returns whether this node is the only voter of a restored or forced cluster, and nothing shows that its file was
-    /// edited since. Older formats have no retention in the log that could stay instead.
+    /// Returns whether this node's `cluster.yaml` may be outdated. That is assumed for the only voter of a restored or
+    /// forced cluster, until the file names the new `cluster_id`. Always false before `POLICY_FORMAT`, where the log
+    /// stores no retention to fall back on.
     fn may_have_stale_file(&self) -> bool {
         let is_named = |id: ClusterId| self.agreement().own().keys.get("cluster_id") == Some(&id.to_string());
         self.agreement().continues_log
@@ -221,9 +222,9 @@ impl Replica {
         }
     }
 
-    /// Returns a warning if this leader deletes less than all known files say.
+    /// Returns a warning if the known files ask for a shorter retention, but this leader still waits for confirmation.
     fn retention_warning(&self) -> Option<String> {
-        // At first, and without a majority, the others have had no chance to answer.
+        // Do not warn right after the start or without a majority, because the other members could not answer yet.
         let is_settled = self.started.elapsed() > PERIOD * QUIET_PERIODS
             && !self.majority_lost.load(std::sync::atomic::Ordering::Relaxed);
         let waits = is_settled && self.raft.state(|state| state.is_leader()) && self.agreed().lacks_answers;

@@ -1,8 +1,9 @@
 //! Cleaning returns the disk space of deleted records, as in a log-structured file system (Rosenblum and Ousterhout,
 //! 1992). The leader copies the live records at the start of the log to its end, and then cuts the start off.
 //!
-//! Each step is a log entry, and the next step follows from the state alone. So a new leader just continues. A cut is
-//! proposed only after a new survey has found no live record before it.
+//! Each step is a log entry, and the next step follows from the state alone. So a new leader just continues. A *survey*
+//! counts the live and dead bytes of each index segment. A *round* copies the live records of some segments. A cut is
+//! proposed only after a new survey has found no live record before the cut.
 
 mod copy;
 mod erasure;
@@ -54,16 +55,17 @@ enum Interrupted {
     Io(#[from] std::io::Error),
 }
 
-/// The facts that a survey's result depends on. A survey visits every topic, so it waits until these change.
+/// The facts that a survey's result depends on. A survey visits every topic, so it is repeated only when one of these
+/// facts changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Situation {
     segments: usize,
     expired: Option<u64>,
     unerased: Option<u64>,
     pressure: Pressure,
-    /// The dead bytes, in eighths of a segment. Under pressure, the unit is the least that is worth cleaning.
+    /// The dead bytes, in coarse units: an eighth of a segment, or `least_gain` while a disk is nearly full.
     dead: u64,
-    /// While queues are starved, the size of the growing segment in the same unit.
+    /// The size of the unsealed index segment, in the unit of `dead`. Set only while queues wait for disk space.
     unsealed: Option<u64>,
 }
 
@@ -132,7 +134,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Cleans until nothing more is worth it.
+/// Runs surveys, copies and cuts until no part of the log is worth cleaning.
 async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     let mut deleted_by = Instant::now();
     loop {
@@ -144,7 +146,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         }
         let snapshot_bytes = replica.state.read().delta_bytes();
         let segments = survey.finish();
-        // Surveys without a result must take only a small part of the leader's time.
+        // The pause after a survey that leads to no step. It keeps surveys to a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
         let worth_it = || {
@@ -182,7 +184,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     }
 }
 
-/// Shortens a round to the room that the members have. A round that cannot end would use up their reserves and free nothing.
+/// Shortens a round of copying so that it fits on the members' disks. If nothing fits, retries until `until`. A round
+/// that cannot finish would use up the reserves and free nothing.
 async fn await_room(
     replica: &Replica,
     segments: &[(u64, Usage)],
@@ -192,7 +195,7 @@ async fn await_room(
     loop {
         let room_bytes = members::room_for_copies(replica).await;
         let fit = |bytes| plan::fit(segments, last_index, bytes);
-        // Workers use the same room meanwhile, so a round takes all of it only if it must.
+        // Try half of the free space first, because workers need the same space meanwhile.
         match fit(room_bytes / 2).or_else(|_| fit(room_bytes)) {
             Err(_) if Instant::now() < until => sleep(PERIOD / 50).await,
             fitted => return fitted.map_err(Interrupted::NoRoom),
@@ -210,7 +213,8 @@ fn purged_bytes(replica: &Replica) -> u64 {
     }
 }
 
-/// Ends the growing index segment if a full disk needs its space. Returns whether it did.
+/// Seals the newest index segment, so that it can be cleaned, if a full disk needs the space. Returns whether it
+/// sealed.
 async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, Interrupted> {
     let (space, least_bytes) = (&replica.disk_space, replica.disk_space.least_gain());
     let (format, usage, unsealed_bytes) = {
@@ -231,8 +235,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // Format 3 has no `Seal`. `Erase` also ends the segment, and makes cleaning copy the whole log, which is needed
-        // anyway to reach its end.
+        // Format 3 has no `Seal`, but `Erase` also ends the segment. It makes cleaning copy the whole log, which is
+        // needed anyway to free the newest segment.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };

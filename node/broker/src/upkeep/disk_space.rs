@@ -1,8 +1,9 @@
 //! Keeps enough disk space reserved that a full disk can always be freed.
 //!
 //! Cleaning must copy the live records of a file before it can delete the file. So each node reserves the space for the
-//! largest such step, as if everything were live, and refuses messages when it cannot. On a small disk the leader ends
-//! files and index segments together and early, which keeps the step small.
+//! largest such copy, called a *step*, assuming that all records are live. A node that cannot reserve this space
+//! refuses messages. On a small disk the leader seals log files and index segments early and at the same entry, which
+//! keeps the step small.
 
 pub(crate) mod forecast;
 pub(crate) mod members;
@@ -36,11 +37,12 @@ const JOB_BYTES: u64 = 1_024;
 /// Maximum number of topics that are searched for delayed jobs. Space for the jobs of other topics is reserved when they
 /// become due.
 const DELAYING_TOPICS: usize = 1_024;
-/// The limit of the extra reserve. A larger work queue relies on cleaning, which has space for its copies long before.
+/// The maximum space that is reserved for working off queues. A larger queue relies on cleaning, which can free space
+/// long before this reserve runs out.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
 /// The approximate number of bytes by which a record's copy is larger than its original.
 const COPY_OVERHEAD_BYTES: u64 = 8;
-/// While space is scarce and the log grows, the reserve follows it this closely.
+/// The interval at which the reserve is adjusted while space is scarce and the log grows.
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
 const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
@@ -67,8 +69,8 @@ fn consuming_bytes(state: &State) -> u64 {
     of_queues.sum::<u64>() + jobs * JOB_BYTES
 }
 
-/// Returns the most that a log grows while all of it is copied, one index segment after the other. `segments` has the last
-/// index and the size of each, `files` the first index and the size of each file.
+/// Returns the peak extra disk space that is needed to copy the whole log, segment by segment. `segments` yields `(last
+/// index, size)` of each index segment. `files` lists `(first index, size)` of each log file.
 fn largest_step(segments: impl Iterator<Item = (u64, u64)>, files: &[(u64, u64)]) -> u64 {
     let mut sealed_files = files.windows(2).map(|pair| (pair[1].0, pair[0].1)).peekable();
     let (mut copied, mut freed, mut largest) = (0_u64, 0, 0);
@@ -120,7 +122,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
     // Reserve before the first job arrives, because the disk may be full by then. The fixed reserve covers only a small
     // snapshot.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
-    // A follower with a full disk takes an append only if it fits into its reserve four times.
+    // Reserve more if messages may exceed the default size. A follower with a full disk accepts an append only if it
+    // takes at most a quarter of the reserve.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
         log.reserve_extra(for_appends + consuming_bytes);
@@ -171,7 +174,8 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // The index segments stay large, but a cut frees nearly all of one.
+        // Older formats cannot seal an index segment, so only start a new log file. With small files, a cut frees
+        // nearly all of a segment's space.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
@@ -185,7 +189,7 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
 /// Adjusts the reserves of the log and the index, and keeps track of the followers' space while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let reserves = async {
-        // A small disk can be full before the first period ends.
+        // Measure at once, because a small disk can fill up before the first period ends.
         measure(&replica).await;
         tokio::join!(biased; keep_measuring(&replica), keep_reserves(&replica));
     };
@@ -220,7 +224,8 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // A cut saves an earlier state, which is larger than the present one while a queue is worked off.
+        // On a full disk, never lower the estimate. A cut saves an earlier state, which is larger than the present one
+        // while a queue drains.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -23,7 +23,7 @@ use crate::{
     write::Stamper,
 };
 
-/// One commit fulfils at most this many tasks, and takes no further one once their messages have this size.
+/// The limits of one commit: the number of leader tasks, and the total size of their messages.
 const TASKS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
 /// While the state has tasks, the leader looks at them at least this often. It also pauses this long after a failure.
@@ -38,7 +38,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Runs forever.
+    /// Waits for leader tasks to become due, and publishes their messages. Runs forever.
     pub(crate) async fn run(self) {
         let (mut applied, mut last_error, mut failed) =
             (self.replica.watermarks.background_work(), None, BTreeSet::new());
@@ -164,7 +164,8 @@ impl Scheduler {
                     ],
                 );
                 draft = Draft::new(subject.to_string(), block, Bytes::new());
-                // A new value makes the marker obsolete.
+                // Store the marker only if the subject still has no message, because a new value makes the marker
+                // obsolete.
                 draft.rules.expect_subject = Pattern::new(&subject).ok().map(|subject| (subject, 0));
             }
             LeaderAction::Schedule { offset, due_us } => {

@@ -10,13 +10,14 @@ use crate::{
 /// How often the limits are checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// For this long after the start, a new log is checked more often, so that it hardly ever shows an older format.
+/// For this long after the start, a new log is checked more often, so that it switches to the newest format almost at
+/// once.
 const FOUNDING: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
-/// Commits the agreed settings whenever this node leads and the log has others. Logs each limit that is
-/// nearly reached. Runs forever.
+/// Commits the agreed settings whenever this node leads and the log's settings differ. Logs each limit that is nearly
+/// reached. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();

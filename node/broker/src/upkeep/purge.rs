@@ -28,7 +28,8 @@ pub(crate) async fn run(
     loop {
         let target = *cut.borrow_and_update();
         if let Some(at) = target {
-            // After the wait, a backup fails, and a continuous one takes a new base.
+            // Wait for backups that need the entries. If the wait expires, a running backup fails, and a continuous
+            // backup starts again from a new base.
             let began = Instant::now();
             while log.has_disk_space()
                 && ((backups.is_running() && began.elapsed() < MAX_BACKUP_WAIT)
@@ -56,7 +57,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Reminds the engine until the log is deleted up to `target`. Returns only if the engine has stopped.
+/// Repeats the purge request until the log is deleted up to `target`. Returns only if the engine has stopped.
 async fn keep_purging(raft: &Raft, log: &Log, target: Option<LogId>) {
     loop {
         sleep(REMINDER_PERIOD).await;

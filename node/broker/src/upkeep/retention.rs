@@ -1,7 +1,7 @@
 //! Retention: deletes the oldest records of topics without settings, by age and size.
 //!
-//! The leader decides and appends an entry, so that every node deletes the same records. It goes by the retention that
-//! the voters agree on ([`crate::agreement`]).
+//! The leader decides and appends an entry, so that every node deletes the same records. The leader uses the retention
+//! that the voters agree on ([`crate::agreement`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ pub(crate) fn decide<'a>(
     cut
 }
 
-/// Deletes the done jobs that topics keep for a while, if the disk is full.
+/// If the disk is full, deletes done jobs before their retention time is over.
 async fn free_done_jobs(replica: &Replica) {
     let space = &replica.disk_space;
     let are_kept = {

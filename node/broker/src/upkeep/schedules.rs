@@ -1,4 +1,5 @@
-//! The leader's task that publishes the runs of schedules, and the reports of the schedules that fail or are misread.
+//! The leader's task that publishes the runs of schedules. This module also reports failing schedules, and *misread*
+//! ones: cron expressions that probably do not mean what their author intended.
 //!
 //! The next run is always planned from the current time. So after an outage, only the oldest missed run is stored.
 
@@ -30,19 +31,21 @@ use crate::{
 
 /// The leader looks at the schedules at least this often. It also pauses this long after a failure.
 const PERIOD: Duration = Duration::from_millis(100);
-/// One commit has at most this many runs, and takes no further one once their messages have this size.
+/// The limits of one commit: the number of runs, and the total size of their messages.
 const RUNS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// As in Debian's cron, a clock that goes back further than this was corrected, and the schedules follow it. After a smaller
-/// step, cron expressions wait, so that no time runs twice.
+/// If the clock jumps back by more than this, the jump counts as a correction and schedules are planned anew, as in
+/// Debian's cron. After a smaller jump, cron schedules wait, so that no run happens twice.
 const CORRECTION_MS: i64 = 3 * 3_600_000;
-/// The times of two synchronised nodes differ by less than this.
+/// Smaller backward jumps of the clock are always tolerated. The times of two synchronised nodes differ by less than
+/// this.
 const SMALLEST_STEP_MS: i64 = 1_000;
 /// A schedule whose run is this late counts as failing.
 const OVERDUE_MS: i64 = 60_000;
 /// The same cause of a delay is logged at most this often.
 const WARNING_PERIOD: Duration = Duration::from_mins(10);
-/// The leader compares the next runs with its own rules of the time zones when its term begins, and then this often.
+/// How often the leader checks the planned runs against its own time zone database. It also checks when its term
+/// begins.
 const REPLAN_PERIOD: Duration = Duration::from_mins(1);
 /// One status report parses at most this many new cron expressions. Later reports check the rest.
 const CHECKS_AT_ONCE: usize = 500;
@@ -56,7 +59,8 @@ fn has_zone(known: &Scheduled) -> bool {
     matches!(&known.schedule.times, Times::Cron { zone, .. } if zone != UTC)
 }
 
-/// Returns the plan for the first run after `after_ms`. An interval keeps the rhythm of the time `anchor_ms`.
+/// Returns the plan for the first run after `after_ms`. An interval schedule runs at `anchor_ms` plus a multiple of its
+/// interval.
 pub(crate) fn plan(times: &Times, anchor_ms: i64, after_ms: i64) -> Result<Plan, CronError> {
     let next_ms = match times {
         Times::EveryMs(ms) => {
@@ -98,7 +102,8 @@ fn is_due(known: &Scheduled, now_ms: i64) -> bool {
     !known.is_paused && (known.plan.next_ms <= now_ms || is_set_back(known, now_ms))
 }
 
-/// Returns the plan with which a paused schedule resumes. It keeps its rhythm, and skips the runs that it has missed.
+/// Returns the plan with which a paused schedule resumes. Missed runs are skipped, and later runs keep their original
+/// times.
 pub(crate) fn resumed(known: &Scheduled, now_ms: i64) -> Result<Plan, CronError> {
     if known.plan.next_ms > now_ms {
         return Ok(known.plan);
@@ -121,7 +126,7 @@ fn earliest_ms(moment: &Moment) -> i64 {
     us.div_euclid(1_000) + early_ms
 }
 
-/// Runs forever.
+/// Publishes the due runs while this node leads, and logs why a run is delayed. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut warned: Option<(String, Instant)> = None;
     let mut replanned: Option<(u64, Instant)> = None;
@@ -154,13 +159,15 @@ fn corrected(known: &Scheduled) -> Option<Plan> {
     else {
         return None;
     };
-    // `publish_due` reports a schedule that this node cannot plan, and moves one that a run has overtaken.
+    // Skip two cases that `publish_due` handles: this node cannot parse the schedule, or `next_ms` is not after
+    // `after_ms`.
     let cron = parse(expression, zone).ok().filter(|_| next_ms > after_ms)?;
     let next_ms = 1_000 * cron.nearest(next_ms.div_euclid(1_000), after_ms.div_euclid(1_000))?;
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
 }
 
-/// Moves the runs that an earlier leader, or the node that took a declaration, has planned by other rules of their zones.
+/// Corrects the runs that were planned with another time zone database, by an earlier leader or by the node that
+/// received the schedule.
 async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     let zoned: Vec<_> = (replica.state.read().schedules.iter())
         .filter(|(_, known)| has_zone(known))
@@ -182,7 +189,7 @@ async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
             share_thread().await;
         }
         let (count, version) = (records.len(), &cron::RULES.version);
-        // After a failure, the next comparison finds the same runs.
+        // A failed commit needs no handling, because the next call finds the same runs again.
         if count > 0
             && matches!(
                 replica.publisher.commit(term, records).await,
@@ -221,7 +228,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
                 records.push(record(stamper, &moment, known, ScheduleOp { name, action }));
                 bytes += known.schedule.size_bytes();
             }
-            // The node that took the declaration has a newer list of zones.
+            // This happens if the node that received the schedule knows a time zone that this node does not.
             Err(error) => failure = Some(format!("this node cannot plan {name}: {error}")),
         }
         share_thread().await;
@@ -232,7 +239,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
     let outcomes = match replica.publisher.commit(term, records).await {
         PublishResult::Committed(outcomes) => outcomes,
         PublishResult::NoRoom => return Err("the disk is full".to_owned()),
-        // The next leader finds the runs that are not stored.
+        // No retry is needed here. Runs that were not stored stay due for the next leader.
         _ => return Ok(PERIOD),
     };
     for ((name, before), outcome) in sent.iter().zip(&outcomes) {
@@ -242,12 +249,12 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
             tracing::warn!(target: "publish", "a run of the schedule {name} is refused: {cause} (topic {})", before.schedule.topic);
         }
     }
-    // The deletion of a topic ends its schedules within a few entries.
+    // A busy topic is being deleted. Pause, because the deletion removes its schedules within a few entries.
     let is_busy = outcomes.contains(&PublishOutcome::TopicBusy);
     failure.map_or(Ok(if is_busy { PERIOD } else { Duration::ZERO }), Err)
 }
 
-/// Returns the record of a change or a run of a schedule that exists.
+/// Builds the log record for `op`, which runs or changes the existing schedule `known`.
 pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: ScheduleOp) -> Record {
     let schedule = &known.schedule;
     let (mut record, mut extras) = (
@@ -265,7 +272,8 @@ pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: 
         extras.key.clone_from(&schedule.key);
         if known.belongs_to_queue() {
             extras.job_op = Some(Box::new(JobOp::Enqueue(Terms::default())));
-            // A declaration with `--topic` may have left no room for a further header.
+            // Use the job's headers only if they fit. A schedule declared with `--topic` may already be at the header
+            // limit.
             let headers = schedule.job_headers();
             if check_headers(&headers).is_ok() {
                 record.headers = headers;
@@ -277,7 +285,7 @@ pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: 
     record
 }
 
-/// Returns why a run was refused, and the way out. `None` if it was not.
+/// Returns why a run was refused and how to fix that. `None` if `outcome` is no refusal.
 pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
     Some(match outcome {
         PublishOutcome::Published { .. } | PublishOutcome::Schedule(_) | PublishOutcome::TopicBusy => {
@@ -298,8 +306,8 @@ pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
     })
 }
 
-/// Whether each cron expression is misread, so that a status need not parse them all. It is emptied when it has twice as many
-/// expressions as a cluster can have.
+/// Caches whether each cron expression is misread, so that a status report need not parse them all. The cache is
+/// cleared at twice `MAX_SCHEDULES` entries.
 #[derive(Default)]
 pub(crate) struct CheckedExpressions(Mutex<BTreeMap<String, bool>>);
 

@@ -2,7 +2,8 @@
 //! publishes.
 //!
 //! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
-//! appends empty batches long before something is due. Otherwise, frequent restarts would delay it for ever.
+//! appends empty batches, called *ticks*, long before a timer is due. Otherwise, frequent restarts would delay the
+//! timer for ever.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -36,15 +37,15 @@ use crate::{
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The clock is written after a hundredth of the time until the next timer, but within these limits.
+/// The bounds of the interval between ticks. Within them, the interval is 1% of the time until the next timer.
 const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
-/// Maximum number of delayed records in one log entry, for each of the two clocks.
+/// Maximum number of delayed records in one log entry, counted separately for the replicated clock and cluster time.
 const RELEASES: usize = 256;
 /// About the size of a delayed record without its body.
 const RELEASE_BYTES: u64 = 256;
 
-/// Runs forever.
+/// Fires the due timers while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut applied = replica.watermarks.applied();
     loop {
@@ -64,7 +65,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             match fire(&replica, &stamper, term).await {
                 Ok(true) => {}
                 Ok(false) => break,
-                // Cleaning has just moved a delayed record.
+                // Cleaning has just moved a delayed record. The next period finds it in its new place.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => {
                     tracing::error!(target: "storage", "cannot read a delayed record, next attempt in a second: {error}");
@@ -75,7 +76,8 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     }
 }
 
-/// Waits for a [`PERIOD`]. While a group has lanes or limits, waits only until the next dispatch, so that a rate is reached.
+/// Waits for a [`PERIOD`]. While a group has lanes or limits, waits only until the next dispatch, so that a
+/// rate-limited group can reach its configured rate.
 async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
     let end = Instant::now() + PERIOD;
     while let Leader::Own { term } = replica.leader()
@@ -98,7 +100,7 @@ async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
     sleep_until(end).await;
 }
 
-/// Appends an entry if one is needed. Returns whether more was already due.
+/// Appends the due delayed records or a tick, if needed. Returns whether more work is already due.
 async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
     let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
     // Use the lower bound of the current time, so that no record is delivered early.
@@ -160,7 +162,7 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
     let mut records = Vec::new();
     for origin in due {
         match read(vec![origin]).await {
-            // The status reports the damage.
+            // Skip the damaged record. `/status` already reports the damage.
             Err(error) if is_damage(&error) => {}
             read => records.extend(read?),
         }
@@ -185,7 +187,7 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
         clock_ms >= (state.clock_ms + tick_ms).min(*due_ms)
     };
-    // Otherwise the first publish after a quiet time would have to forget all ids at once.
+    // Tick when dedup ids expire. Otherwise the first publish after a quiet time would have to drop them all at once.
     let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
     let frees_jobs = is_full
         && state.can_free_jobs(clock_ms)
@@ -209,7 +211,7 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.wake_ms(),
         state.consumers.retry_ms(state.clock_ms),
     ];
-    // On a full disk only the workers of queues can answer, so the deadlines of others cause no entry.
+    // On a full disk, only workers of queues can answer. So tick for group deadlines only if some queue has open jobs.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -283,7 +285,7 @@ pub(crate) fn due_records(
 }
 
 impl Replica {
-    /// Lists the delayed records of a topic by id, behind the id `after`.
+    /// Lists up to `limit` delayed records of `topic` in the order of their ids, starting after the id `after`.
     pub(crate) fn delayed_records(&self, topic: &str, after: &str, limit: usize) -> Vec<DelayedRecord> {
         let (now_ms, state) = (
             self.cluster_clock.moment().corrected_us / 1_000,
@@ -294,7 +296,8 @@ impl Replica {
             let mut record = DelayedRecord::default();
             (record.id, record.bytes) = (id.to_owned(), waiting.bytes);
             record.due_ms = match waiting.due {
-                // The successor of a unique job can become due at any moment.
+                // The successor of a unique job has no due time and can start at any moment, so report the current
+                // time.
                 Due::NEVER => now_ms,
                 Due::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
                 Due::ClusterUs(us) => us / 1_000,
@@ -309,7 +312,7 @@ impl Replica {
             .collect()
     }
 
-    /// Reads a record that waits for its time.
+    /// Reads the delayed record `id` of `topic`, if it is still waiting.
     pub(crate) async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
         let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
         let reader = self.live_reader();

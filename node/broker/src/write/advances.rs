@@ -28,11 +28,11 @@ struct Advance {
     definition: Arc<ConsumerDefinition>,
     term: u64,
     until: Instant,
-    /// The link to the node that has asked, unless that is the leader.
+    /// The link to the requesting node. `None` if the leader itself made the request.
     link: Option<Link>,
 }
 
-/// The requests by receiver.
+/// The waiting advance requests, keyed by their `receiver` id.
 #[derive(Default)]
 pub(crate) struct Advances(Mutex<BTreeMap<u64, Advance>>);
 
@@ -112,7 +112,8 @@ impl Advances {
         }
         due.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         due.dedup_by(|a, b| a.0 == b.0);
-        // The time of the request becomes that of the delivery, which must not precede the message.
+        // Give the request the message's timestamps. They become the delivery's time, which must not precede the
+        // message.
         let take = |(.., receiver, message): (_, _, u64, &Record)| {
             let Record {
                 ts_us,

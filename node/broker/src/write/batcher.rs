@@ -78,7 +78,8 @@ impl Intake {
 }
 
 impl Batcher {
-    /// Adds the submission to the batch, or refuses it if the disk `is_full` and the reserve is not for its records.
+    /// Adds the submission to the batch. On a full disk, refuses it unless its records may use the reserve and fit into
+    /// it.
     fn admit(
         &self,
         batch: &mut PendingBatch,
@@ -121,7 +122,7 @@ impl Batcher {
                 None => intake.next().await,
             };
             let Some(first) = first else { return };
-            // The other connections with input get their turn, so that their records share the entry.
+            // Yield, so that other connections can submit their records in time for this entry.
             if had_company {
                 tokio::task::yield_now().await;
             }

@@ -1,4 +1,5 @@
-//! What may be written to a log in an older format.
+//! Fits batches to a log in an older format: switches the format if possible, and otherwise refuses the records that
+//! need a newer one.
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
@@ -41,8 +42,8 @@ fn delayed_in_atomic_batch(records: &[Record]) -> Option<&Record> {
 }
 
 impl Batcher {
-    /// Switches the log to a newer format if the batch has a use for that. Returns the part of the batch that the log can
-    /// store, or `None` if all submitters are answered.
+    /// Switches the log to a newer format if the batch needs or benefits from one. Returns the part of the batch that
+    /// the log can store, or `None` if all submitters are answered.
     pub(super) async fn fit_format(
         &self,
         term: u64,
@@ -50,7 +51,8 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // A new leader may not have applied the switch yet, and would then leave out the senders.
+        // Wait until a new leader has applied the log. It may not have seen a format switch yet, and would then encode
+        // the records without their senders.
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -61,7 +63,7 @@ impl Batcher {
         {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
-        // In an older format, `apply` refuses such a batch.
+        // Switch to format 4 for an atomic batch with a delayed record, because `apply` refuses that in older formats.
         if let current @ ..4 = format.current()
             && let Some(cause) = delayed_in_atomic_batch(&batch.records).map(Cause::from)
             && format.obstacle(4).is_none()

@@ -6,9 +6,9 @@
 //! majority has space, the leader refuses new records and tells the followers, which then accept all its entries. A single
 //! full follower gets the same permission if that lets it catch up.
 //!
-//! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no fixed
-//! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one, and for the
-//! largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
+//! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no
+//! fixed reserve lasts for every work queue. Each node reserves extra space for every message that waits in a work
+//! queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 //!
 //! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes may not use the space for
 //! cleaning, and their entries are dead at once. So when a queue's work is refused, cleaning frees that space at any cost.
@@ -26,39 +26,41 @@ use wiber_storage::Log;
 
 use crate::timings::Timings;
 
-/// How often the leader checks whether commits stall, and asks the followers while they do or disks are full.
+/// How often the leader checks whether commits stall. During a stall or with full disks, it also polls the followers
+/// this often.
 pub(crate) const PERIOD: Duration = Duration::from_millis(250);
-/// The spare bytes of a disk that is not full.
+/// The value that stands for the spare bytes of a disk that is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The approximate number of bytes that a record takes in the log beyond its [`wiber_protocol::record::Record::size_bytes`].
 pub(crate) const RECORD_BYTES: u64 = 48;
-/// Queues count as starved for this long after a refusal. Their workers repeat a request sooner.
+/// Queues count as starved for this long after a refusal. Workers retry within this time, which renews the state.
 const STARVED_TIME: Duration = Duration::from_secs(10);
 /// How long a disk counts as recently full. While its queues are worked off, a disk alternates between full and not full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
-/// A use of the reserved space. Each purpose leaves space for the more urgent ones below it. [`super::purpose`] has the
-/// purpose of each record.
+/// A use of the reserved space. The variants go from least to most urgent, and each must leave space for the later
+/// ones. [`super::purpose`] has the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     /// A large result of a job. A job can end without its result, so the result must leave the space for ending all other
     /// jobs.
     LargeResult,
-    /// The messages without which a job cannot go on: those of a finish, dead letters, and delayed ones that are due.
+    /// Messages that a job needs to make progress: the messages of a finish, dead letters, and due delayed messages.
     Storing,
-    /// The work of a queue that brings no job nearer to its end.
+    /// Queue operations that bring no job closer to its end, such as a nack or a retry.
     Retrying,
     /// Everything that it takes to deliver the jobs of a queue and to end them.
     Consuming,
     Expiry,
     Copies,
     TopicChange,
-    /// The entries of a leader that refuses new records, or that waits with a cut. The rest is for elections and cuts.
+    /// Entries that a follower accepts with the leader's permission to spend the reserve. The space left after this
+    /// purpose is for elections and cuts.
     Replication,
 }
 
 impl Purpose {
-    /// Returns how many thirty-seconds of the log's fixed reserve the purpose leaves.
+    /// Returns how much of the log's fixed reserve this purpose must leave unused, in units of 1/32.
     fn kept_parts(self) -> u64 {
         match self {
             Self::LargeResult | Self::Storing => 16,
@@ -80,9 +82,11 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The space that the log reserves for consuming the work queues.
     pub(crate) extra_bytes: AtomicU64,
-    /// What the log must keep for the snapshot of the next cut. On a full disk, the index loses its own reserve with the first cut.
+    /// The part of the log's reserve that is set aside for the next cut's snapshot. It is needed because, on a full
+    /// disk, the first cut uses up the index's own reservation.
     pub(crate) promised_bytes: AtomicU64,
-    /// What later snapshots need in addition. Copies may use it, because their space returns with the cut.
+    /// The extra bytes that later snapshots need beyond `promised_bytes`. Cleaning may use them for copies, because the
+    /// cut returns that space.
     pub(crate) growth_bytes: AtomicU64,
     /// The free space plus the space of the log, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
@@ -92,9 +96,9 @@ pub(crate) struct DiskSpace {
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
     /// The first index and the size of the log's newest file when this node last tried to end it.
     pub(crate) sealed_at: Mutex<(u64, u64)>,
-    /// The leader that lets this node spend its reserve, and until when this node relies on that.
+    /// The leader that has allowed this node to spend its reserve, and when the permission expires.
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,
-    /// The sum of what this node has spent as a leader of full disks.
+    /// The running total of the bytes passed to `spend`.
     spent_bytes: AtomicU64,
     /// When the reserve last had no room for the work of a queue.
     starved_at: Mutex<Option<Instant>>,
@@ -133,13 +137,13 @@ impl DiskSpace {
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
-        // After a cut within a file, cleaning needs another step before any space returns.
+        // Keep room for a whole step of cleaning. After a cut inside a file, no space returns until the next step.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             Purpose::LargeResult => step_bytes + extra_bytes,
-            // If the space for cleaning is missing anyway, only consuming can help.
+            // If cleaning cannot run anyway, keep no room for it. Only consuming jobs can help then.
             Purpose::Consuming if lacks_step => 0,
             Purpose::Storing | Purpose::Retrying | Purpose::Consuming => step_bytes,
             Purpose::Copies if self.budget(Purpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
@@ -148,7 +152,8 @@ impl DiskSpace {
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
     }
 
-    /// Returns whether `bytes` may be appended for `purpose`. A refusal of a queue's work makes the queues starved.
+    /// Returns whether `bytes` may be appended for `purpose`. If a queue's work does not fit, marks the queues as
+    /// starved.
     pub(crate) fn admits(&self, purpose: Purpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
         if !fits && purpose <= Purpose::Consuming {
@@ -181,7 +186,8 @@ impl DiskSpace {
         self.spent_bytes.load(Relaxed)
     }
 
-    /// Notes the `spare_bytes` of a majority. The members were asked when [`Self::spent_bytes`] was `spent_before`.
+    /// Stores the `spare_bytes` that a majority has reported, minus what this leader has spent since it asked.
+    /// `spent_before` is the value of [`Self::spent_bytes`] at the time of asking.
     pub(crate) fn note_majority(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
@@ -205,7 +211,7 @@ impl DiskSpace {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
 
-    /// Returns the size below which the log is not divided further.
+    /// Returns the smallest size at which a log file is ended early, which is the smallest step of cleaning.
     pub(crate) fn smallest_step(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
@@ -215,7 +221,7 @@ impl DiskSpace {
         self.smallest_step() / 4
     }
 
-    /// Returns the size of the log up to which this node and a majority of the members have room.
+    /// Returns the largest log size that fits on this node and on a majority of the members.
     pub(crate) fn capacity_bytes(&self) -> u64 {
         let own = self.report().capacity_bytes;
         let others = self.of_members.lock();
@@ -232,7 +238,7 @@ impl DiskSpace {
         self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
     }
 
-    /// Returns how many bytes of any entries this follower accepts from `leader` on a full disk.
+    /// Returns how many bytes this follower accepts from `leader` on a full disk, whatever the entries contain.
     pub(crate) fn budget_of(&self, leader: RaftId) -> u64 {
         if self.is_refusing(leader) {
             self.budget(Purpose::Replication)
@@ -251,7 +257,7 @@ impl DiskSpace {
         refusing.is_some_and(|(id, until)| id == leader && Instant::now() < until)
     }
 
-    /// Answers a leader's question for the disk space.
+    /// Returns this node's disk report for `leader`, and notes whether that leader allows it to spend the reserve.
     pub(crate) fn answer(&self, leader: RaftId, spends_reserve: bool, timings: &Timings) -> DiskReport {
         let until = Instant::now() + 2 * (PERIOD + timings.comparison);
         *self.refusing_leader.lock() = spends_reserve.then_some((leader, until));
@@ -277,7 +283,8 @@ impl DiskSpace {
         self.own_spare_bytes(purpose).min(*self.of_majority.lock())
     }
 
-    /// Only deletions and their replication may use the space that is promised to the snapshot.
+    /// Returns this node's spare bytes for `purpose`. Only deletions and their replication may use the space that is
+    /// promised to the snapshot.
     fn own_spare_bytes(&self, purpose: Purpose) -> u64 {
         if self.log.has_disk_space() {
             return UNLIMITED;

@@ -65,7 +65,8 @@ impl Forwarder {
                 continue;
             };
             let mut batch = PendingBatch::default();
-            // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
+            // On a full disk, batch only submissions with the same purpose, because the leader accepts or refuses a
+            // batch as a whole.
             let may_refuse = self.disk_space.may_refuse();
             let purpose = |of: &Submission| purpose::of_records(&self.log_format.state.read(), &of.records);
             let kind = |of: &Submission| (of.term, may_refuse.then(|| purpose(of)));
@@ -107,7 +108,8 @@ impl Forwarder {
             let Some(mut batch) = batch.within_format(readable) else {
                 continue;
             };
-            // This node may have missed the switch to the format with senders. The leader encodes the records again.
+            // Include the records' senders whenever the leader can read them, because this node may not have applied
+            // the format switch yet. The leader encodes the records again for the log.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {

@@ -115,7 +115,7 @@ impl LogFormat {
         format
     }
 
-    /// Returns the format that the log should have whatever is published, and why.
+    /// Returns the minimum format that the log should have, independent of any request, and the reason.
     pub(crate) fn standing_demand(&self) -> (u32, Cause) {
         if self.is_new()
             && let format @ 2.. = self.founding_format()
@@ -143,15 +143,16 @@ impl LogFormat {
         })
     }
 
-    /// Returns the newest format if the log is older and every member reads it.
+    /// Returns the newest format if the cluster could switch to it now: the log is older, and every member reads that
+    /// format.
     pub(crate) fn open_switch(&self) -> Option<u32> {
         Some(NEWEST_LOG_FORMAT)
             .filter(|newest| self.current() < *newest && !self.is_new() && self.obstacle(*newest).is_none())
     }
 
-    /// Returns the reason for a client whose record needs the log format `format`.
+    /// Returns the error text for a client whose record needs the log format `format`.
     pub(crate) fn refusal(&self, format: u32) -> String {
-        // No request switches to this format or a later one.
+        // From `JOBS_FORMAT` on, a request never triggers the switch. An operator must do it.
         if format >= JOBS_FORMAT {
             let obstacle = self
                 .obstacle(format)
@@ -173,7 +174,7 @@ impl LogFormat {
 
     /// Returns why the node `id` must not become a member.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
-        // The files have the new version even while the switch is not applied yet.
+        // Use the version of the log files, which rises even before the switch is applied.
         let format = self.log.version();
         let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
         Some(match Obstacle::of(name, Some(max), format)? {
@@ -198,7 +199,8 @@ impl LogFormat {
             if self.obstacle(format).is_some() {
                 return Switch::Blocked;
             }
-            // The first request of a new cluster may come before the regular switch.
+            // A new cluster goes straight to its founding format, even if a request arrives before the periodic task
+            // has switched.
             let (format, cause) = match self.standing_demand() {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),

@@ -36,7 +36,7 @@ fn atomic_batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     records.split_inclusive(|record| !record.extras().with_next)
 }
 
-/// `first` is the first record of the atomic batch that contains `record`.
+/// Returns the purpose of one record. `first` is the first record of the atomic batch that contains `record`.
 fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> {
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
@@ -74,7 +74,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
             GroupAction::Ack { .. } => in_queue(topic, Consuming),
             GroupAction::Seek { .. } => in_queue(topic, Retrying),
             GroupAction::DeadLetter { .. } => unreachable!("a dead letter is a command of its own"),
-            // Only log formats without queues have these.
+            // These actions exist only in old log formats, which have no queues.
             GroupAction::Create { .. }
             | GroupAction::Configure { .. }
             | GroupAction::Deliver { .. }
@@ -86,7 +86,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
             TopicAction::Create { .. } => None,
         },
         Command::Stream(op) => match op {
-            // An update may lower the stream's limits.
+            // Updating a stream counts as a deletion, because it may lower the stream's limits.
             StreamOp::Define { replaces: 1.., .. }
             | StreamOp::Tick
             | StreamOp::Delete
@@ -104,7 +104,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
         },
         Command::Schedule(op) => match op.action {
             ScheduleAction::Delete | ScheduleAction::Pause => Some(TopicChange),
-            // A worker sets its schedule before it joins.
+            // Allow these for queues, because a worker sets its schedule before it joins.
             ScheduleAction::Set { .. }
             | ScheduleAction::SetInQueue { .. }
             | ScheduleAction::Resume { .. } => in_queue(topic, Retrying),
@@ -125,7 +125,7 @@ pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option
     let purpose = match action {
         // Members of any group must be able to leave. That costs little space, because each holder leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
-        // A worker declares the queues of its further jobs before it finishes.
+        // Allow declaring a new queue: a worker must declare the queues of its follow-up jobs before it can finish.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {
             return (state.log_format() >= 4).then_some(Storing);
         }

@@ -23,9 +23,9 @@ use super::disk_space::{DiskSpace, Purpose, RECORD_BYTES};
 
 /// A result with up to this many bytes of body and headers takes hardly more space than its tombstone.
 const SMALL_BYTES: usize = 256;
-/// Results wait this long for the space that cleaning returns.
+/// How long results are refused while cleaning may still free space. After that, tombstones replace them.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// After so long without a result, the next one begins a new wait.
+/// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// Results that were not stored are logged at most this often.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
@@ -60,7 +60,7 @@ fn replace_by_tombstone(result: &mut Record) {
     extras.ends_key = extras.key.is_some();
 }
 
-/// Makes the note with an error small, so that it cannot hold up its answer.
+/// Truncates the error text in `note`, so that its size cannot make a full disk refuse the worker's answer.
 fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
     let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
@@ -75,25 +75,26 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
         |topic| state.topics.get(topic).map_or(0, Topic::bytes),
         result.size_bytes() as u64,
     );
-    // Cleaning would not return so few bytes anyway.
+    // Keep the result if its whole topic is too small to be worth cleaning.
     if bytes_of(&result.topic) + bytes < space.least_gain() {
         return false;
     }
     let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
-    // Cleaning begins only when a part of the log is dead, and its steps may later need more of the disk than now.
+    // Add a margin: cleaning starts only when part of the log is dead, and later steps may need more space than now.
     staying + staying / 50 + space.smallest_step() + 2 * space.least_gain() > space.capacity_bytes()
 }
 
 /// The leader's decisions about large results, while disks are full or have just been.
 #[derive(Default)]
 pub(super) struct Results {
-    /// Since when the reserve has had no room for a result, and when that was last seen.
+    /// While results do not fit into the reserve: `(time of the first refusal, time of the latest)`.
     waiting: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
 
 impl Results {
-    /// Replaces the results in `records` that find no room. `ahead_bytes` of the reserve are already given to other records.
+    /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` of the reserve
+    /// are already given to other records.
     pub(super) fn fit(&mut self, state: &State, space: &DiskSpace, records: &mut [Record], ahead_bytes: u64) {
         let (mut needed_bytes, mut acknowledged) = (ahead_bytes, None);
         for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {

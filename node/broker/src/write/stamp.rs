@@ -162,7 +162,7 @@ impl Stamper {
 
     fn generate_id(&self) -> String {
         let count = self.generated.fetch_add(1, Ordering::Relaxed) + 1;
-        // `format!` would allocate twice.
+        // Build the string by hand, because `format!` would allocate twice.
         let mut id = String::with_capacity(self.id_prefix.len() + 12);
         id.push_str(&self.id_prefix);
         write!(id, "{count}").expect("a string takes any text");

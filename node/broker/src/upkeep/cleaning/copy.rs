@@ -10,7 +10,7 @@ use crate::read::live::LiveReader;
 /// A chunk is full at this size. Publishes wait behind a chunk, so it is small. The live records of one entry always
 /// stay together.
 const CHUNK_BYTES: usize = 64 << 10;
-/// A chunk ends after reading this many times its size, even if most records were dead.
+/// A chunk also ends when the bytes read for it reach this multiple of the chunk size, even if most records were dead.
 const READS_PER_CHUNK: usize = 16;
 
 /// One round of copying: first the older chunks in the log up to `last_index`, then the original entries.
@@ -19,7 +19,7 @@ pub(crate) struct Round {
     reader: LiveReader,
     last_index: u64,
     chunk_bytes: usize,
-    /// The chunks with lower addresses are done.
+    /// The address at which the copying of old chunks continues.
     next_address: u64,
 }
 
@@ -50,7 +50,8 @@ impl Round {
         Ok(chunk)
     }
 
-    /// Copies the next old chunk. If it has shrunk, the following chunks are joined to it.
+    /// Copies the live records of the next old chunk. If they fill less than half a chunk, merges the following chunks
+    /// in.
     fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
         let places: Vec<_> = {
             let state = self.reader.state.read();

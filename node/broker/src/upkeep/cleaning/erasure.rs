@@ -1,6 +1,7 @@
-//! Begins and cancels an erasure, which makes cleaning delete the whole log up to an entry.
+//! Starts and cancels an *erasure*, which removes deleted records from the disks. It forces cleaning to copy the live
+//! records and delete the whole log up to an entry.
 //!
-//! Its copies go into space that the members have reserved for them, so an erasure makes no disk full.
+//! The copies go into space that the members have reserved for cleaning, so an erasure cannot fill a disk.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -46,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// Fails unless this node leads, and every member that answers has its space for copies.
+    /// Fails if this node does not lead, or if a member reports a full disk.
     pub(crate) async fn check_room_to_erase(&self) -> Result<(), EraseError> {
         self.leading_term()?;
         let full = members::full(self).await;
@@ -98,7 +99,7 @@ impl Replica {
         unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
     }
 
-    /// Returns the entry up to which the log is cut, or will be by an erasure.
+    /// Returns the target entry of the running erasure. Without an erasure, returns the last cut, or 0.
     pub(crate) fn erases_up_to(&self) -> u64 {
         let cut = || Some(self.state.read().upkeep.cut?.index);
         self.unerased().or_else(cut).unwrap_or(0)
@@ -107,7 +108,7 @@ impl Replica {
     /// Returns the index of the oldest entry that may still have data in this node's files.
     pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
         let log = self.log.log().clone();
-        // The log is purged after the index.
+        // The index files need no check, because they are always cut before the log is purged.
         let purged = log.purged().map_or(0, |(_, index)| index);
         Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
     }

@@ -7,7 +7,8 @@ use wiber_state::Usage;
 const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const LAST_RESORT_COPIES: u64 = 100;
-/// One round cleans at least this multiple of the snapshot's size, if so much is worth cleaning.
+/// Each cut writes a snapshot. So a round covers at least this many times the snapshot's size, if that much is worth
+/// cleaning.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
 /// The next step of cleaning.
@@ -47,9 +48,10 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
 }
 
-/// Returns the end of the shortest prefix that `is_worth` cleaning on a disk that is nearly full. `files` has the first index
-/// and the size of each file. `purged_bytes` are cut off already, but still in the first file. A cut within a file leaves
-/// such bytes again, so they count only for a prefix that ends with a file, or for all segments.
+/// For a nearly full disk: returns the last index of the shortest prefix that `is_worth` accepts. `files` lists `(first
+/// index, size)` of each log file. `purged_bytes` are already cut, but still occupy the first file. They count as a
+/// gain only if the prefix ends at a file boundary or covers all segments, because a cut inside a file leaves a new
+/// remainder.
 pub(crate) fn last_resort(
     segments: &[(u64, Usage)],
     files: &[(u64, u64)],
@@ -96,7 +98,7 @@ pub(crate) fn fit(segments: &[(u64, Usage)], last_index: u64, room_bytes: u64) -
     plan.ok_or(live_bytes.saturating_sub(room_bytes))
 }
 
-/// Like [`decide`], if the log up to the segment with the entry `index` must go whatever that costs.
+/// Like [`decide`], but ignores the cost: the log must be deleted through the segment that contains the entry `index`.
 pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, index: u64) -> Option<Plan> {
     let segments = segments.get(..=segments.partition_point(|(last, _)| *last < index))?;
     match segments
@@ -109,7 +111,8 @@ pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, index: u64) 
     }
 }
 
-/// The originals stay on disk until a round ends, so a long prefix is cleaned in several rounds.
+/// Plans the first round of copying for `prefix`. The originals stay on disk until a round ends, so a long prefix is
+/// cleaned in several rounds.
 fn first_round(prefix: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
     let mut bytes = 0;
     let end = prefix.iter().find(|(_, usage)| {

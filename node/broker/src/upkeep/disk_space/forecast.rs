@@ -1,7 +1,8 @@
 //! Decides from the samples of the last hour whether a disk is filling, and when it will be full.
 //!
-//! Space that cleaning can free counts as room, so the cycles of cleaning do not affect the forecast. Growth counts as steady
-//! if each third of a stretch of samples peaks above the previous third. So a single large file causes no warning.
+//! Space that cleaning can free counts as room, so the cycles of cleaning do not affect the forecast. A *stretch* is a
+//! window of the newest samples. It is split into thirds, and growth counts as steady if each third has a higher peak
+//! than the one before. So a single large file causes no warning.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,12 +11,13 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
 /// A stretch of samples forecasts at most this multiple of its own length. So an hour of samples can warn a day ahead.
 const REACH: u64 = 24;
-/// The growth of other programs' files counts from this many samples on: ten minutes.
+/// Growth caused by other programs counts only in stretches of at least this many samples (ten minutes).
 const OF_OTHERS: usize = 120;
-/// With fewer samples, the disk's growth counts only up to this multiple of the node's own growth. That allows for several
-/// nodes on one disk.
+/// In stretches shorter than `OF_OTHERS`, the disk's growth counts only up to this multiple of the node's own growth.
+/// That allows for several nodes on one disk.
 const NODES_ON_DISK: u64 = 7;
-/// A disk that others use is nearly full with less than this, and less than a tenth of its size.
+/// If live records take less than half of the disk, it counts as nearly full when the room is below both this size and
+/// a tenth of the disk.
 const LOW_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +76,7 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
     let rise =
         |[first, middle, last]: [u64; 3]| middle.saturating_sub(first).min(last.saturating_sub(middle));
     let live = peaks(|sample| sample.live_bytes);
-    // Retention deletes in steps, and the log grows steadily in between.
+    // Count growth only above all earlier peaks. Retention deletes in steps, so even a bounded log grows between them.
     let is_new_peak = live[1] > peak(earlier, |sample| sample.live_bytes);
     let own = if is_new_peak { rise(live) } else { 0 };
     let mut room = peaks(|sample| sample.room_bytes);
@@ -93,8 +95,8 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
         .checked_div(own.max(of_all))
 }
 
-/// Returns the seconds until the disk is full at the average growth, if messages fill three quarters of their space and
-/// deletions do not keep up.
+/// Returns the seconds until the disk is full at the average growth. `None` unless messages fill three quarters of the
+/// space available to them, and deletions do not keep up.
 fn mostly_used(samples: &[Sample]) -> Option<u64> {
     let (first, now) = (samples.first()?, samples.last()?);
     let older = &samples[..samples.len() / 2];

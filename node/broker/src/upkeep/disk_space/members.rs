@@ -21,7 +21,7 @@ use crate::{
     write::disk_space::{PERIOD, Purpose, UNLIMITED},
 };
 
-/// How often the leader asks while the log changes and no disk is full.
+/// How often the leader asks for disk reports while the log changes and space is scarce, but no disk is full.
 const SCARCE_PAUSE: Duration = Duration::from_secs(1);
 const PLENTY_PAUSE: Duration = Duration::from_secs(10);
 
@@ -47,7 +47,8 @@ pub(crate) struct Pressure {
     pub cut: Option<u64>,
 }
 
-/// Returns `None` if the member is not full, or if the live records alone would fill it.
+/// Returns what `member` needs to free its full disk. `None` if the member is not full, or if the live records alone
+/// would fill it.
 fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     let (log, step) = (&replica.disk_space.log, replica.disk_space.smallest_step());
     if !member.is_full() || member.log_bytes < step {
@@ -66,7 +67,8 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     Some(if gets_snapshot(replica, member) {
         Help::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // Until this node has deleted the entries, it would send those instead of the snapshot.
+        // Wait until this node has purged the cut entries. Before that, it would send the entries instead of the
+        // snapshot.
         Help::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         Help::Cut(member.end_index)
@@ -87,8 +89,9 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
     purged.is_some_and(|(_, index)| index >= member.end_index)
 }
 
-/// Returns whether the committed entries that a member lacks would use up its reserve, which it then needs for a snapshot.
-/// A member's report omits the space for its next snapshot. If the member `is_needed` for a majority, all of that space counts, too.
+/// Returns whether catching up entry by entry would use up the member's reserve, which it needs to receive a snapshot
+/// instead. A member's report omits the space for its next snapshot. If the member is needed for a majority
+/// (`is_needed`), all of that space counts as available.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -106,7 +109,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // As in a large log, of which the entries that fit into the fixed reserve are less than a hundredth.
+        // The mutant imitates a large log. There, the fixed reserve holds under 1% of the entries, too little to
+        // trigger cleaning.
         return Pressure::default();
     }
     let space = &replica.disk_space;
@@ -140,7 +144,7 @@ pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
         return space.budget(Purpose::Copies);
     }
     let (own, others) = (space.report(), space.of_members.lock());
-    // The members may share one disk.
+    // Divide the free space by the number of members, because they may share one disk.
     let count = others.len() as u64 + 1;
     let reports = others.iter().map(|(_, report)| report).chain([&own]);
     let rooms = reports
@@ -163,8 +167,8 @@ pub(crate) async fn full(replica: &Replica) -> Vec<String> {
     names
 }
 
-/// Returns the members that should lead instead of this node, whose disk is full: the members with room, or if all are full,
-/// those with clearly more reserve.
+/// Returns the members that should take over from this leader, whose disk is full. These are the members with free
+/// space. If all disks are full, they are the members with clearly more reserve.
 pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
     ask_all(replica, false).await;
     let space = &replica.disk_space;
@@ -246,7 +250,7 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let spare_of = |id: &RaftId| {
         let answer = answers.iter().find(|(of, _)| of == id);
-        // The leader's own disk is checked at each use.
+        // Count the leader as unlimited here. Its own disk is checked whenever a budget is computed.
         answer.map_or((*id == replica.own).then_some(UNLIMITED), |(_, report)| {
             Some(report.spare_bytes)
         })
@@ -256,7 +260,7 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
         sizes.sort_unstable();
         sizes.into_iter().nth_back(voters.len() / 2)
     });
-    // As long as entries are committed, a member that does not answer may be the one with space.
+    // While commits still succeed, do not judge by incomplete answers: the silent member may be the one with space.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
         space.note_majority(spare_bytes, spent_before);

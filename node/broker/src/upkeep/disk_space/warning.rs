@@ -1,4 +1,4 @@
-//! Judges a measurement of the disk, and words the warning that it is filling.
+//! Decides from a measurement whether the disk is filling, and builds the text of the warning.
 
 use std::{cmp::Reverse, ops::Bound, sync::Arc};
 
@@ -38,8 +38,8 @@ pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &m
     };
     let sample = sample_of(replica, size);
     let is_full = !replica.log.log().has_disk_space();
-    // Restart the forecast while the node catches up, which is not real growth, and on a full disk, after which old samples
-    // mean nothing.
+    // Restart the forecast in two cases. While the node catches up, the growth is not real. After a full disk, old
+    // samples mean nothing.
     let is_copying = !*replica.caught_up.borrow()
         || !replica.state.read().has_all_records()
         || !replica

@@ -1,4 +1,4 @@
-//! Decides whether a batch for a log in format 1 has a use for format 2, and names the cause of any switch.
+//! Decides whether a batch needs or prefers a switch from log format 1 to 2. Also describes the cause of any switch.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -12,7 +12,7 @@ use wiber_state::Topics;
 
 use crate::raft::BATCHES_IN_FLIGHT;
 
-/// The log switches before it has more topics than this.
+/// A log in format 1 switches to format 2 before it exceeds this number of topics.
 const SWITCH_TOPICS: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;
 
 /// Why the log switches its format.
@@ -49,7 +49,8 @@ impl From<&Record> for Cause {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Demand {
     None,
-    /// Format 1 can store the batch, but would not protect its conversations from retention, or is short of topics.
+    /// Format 1 can store the batch, but has a drawback: retention would delete its conversations, or the topic limit
+    /// is near.
     Preferred(Cause),
     /// Format 1 cannot store some of the records.
     Required(Cause),

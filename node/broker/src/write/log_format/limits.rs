@@ -9,7 +9,8 @@ use wiber_protocol::{
 use super::LogFormat;
 
 impl LogFormat {
-    /// Returns the limits that a publisher would meet. Those of format 1 count only while a member prevents the switch.
+    /// Returns the limits that apply to publishers, and their usage. The limits of format 1 are reported only while a
+    /// member prevents the switch to format 2.
     pub(crate) fn limits(&self) -> LimitsStatus {
         let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
         let state = self.state.read();
@@ -40,7 +41,8 @@ impl LogFormat {
         })
     }
 
-    /// Returns the name of each limit that is nearly reached, with a warning. The pin counts as a limit.
+    /// Returns the name of each limit that is nearly reached, with a warning. Also warns if the log's format exceeds
+    /// the one that `PIN_VARIABLE` allows.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
         // The format can exceed the pin if a leader switched before it learnt of the pin.
         let (format, pin) = (self.current(), self.local.max_format.format);
