@@ -10,8 +10,9 @@
 //! fixed reserve lasts for every work queue. Each node reserves extra space for every message that waits in a work
 //! queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 //!
-//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes may not use the space for
-//! cleaning, and their entries are dead at once. So when a queue's work is refused, cleaning frees that space at any cost.
+//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes may not use the
+//! space for cleaning, and their entries hold no live data. When a worker's write is refused, the queues are called
+//! "starved", and cleaning frees the dead entries at any cost.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
