@@ -1,4 +1,4 @@
-//! Cron expressions: which seconds match their fields in a time zone.
+//! Parses cron expressions, and computes their next runs in a time zone.
 //!
 //! Wiber's schedules follow Debian's cron, and those of NATS clients follow `nats-server`. [`Dialect`] has the differences.
 
@@ -21,18 +21,19 @@ pub(crate) use self::{
 };
 
 const DAY: i64 = 86_400;
-/// An expression that matches no time within this many seconds never matches. The next Sunday on 29 February can be 40 years
-/// away.
+/// How far ahead to search for a match, in seconds. The rarest date, a Sunday on 29 February, can be 40 years away.
 const HORIZON: i64 = 41 * 365 * DAY;
 /// A zone's new rules move a run by at most this many seconds.
 const LARGEST_SHIFT: i64 = 3 * 3_600;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// The seconds are optional, and Sunday is also 7. A day that begins with `*` counts as unrestricted. A fixed time of day
-    /// runs once when the clocks change. The days also have `L`, `W` and `#`.
+    /// The seconds field is optional, and Sunday is 0 or 7. A day field that begins with `*` counts as unrestricted. A
+    /// fixed time of day runs exactly once, even at a daylight saving change. The day fields also accept `L`, `W` and
+    /// `#`.
     Debian,
-    /// Six fields. A time that the clocks skip does not run, and one that they repeat runs twice.
+    /// Always six fields. At a daylight saving change, a skipped local time does not run, and a repeated local time
+    /// runs twice.
     Nats,
 }
 
@@ -60,9 +61,11 @@ pub enum CronError {
 
 pub(crate) struct Cron {
     fields: Vec<Values>,
-    /// Whether both kinds of day are restricted. Then either one is enough.
+    /// Whether both the day of the month and the day of the week are restricted. A date then needs to match only one of
+    /// the two.
     takes_either_day: bool,
-    /// Whether each matching local time runs exactly once. Otherwise the expression runs whenever the clocks show a match.
+    /// Whether each matching local time runs exactly once, even at a daylight saving change. If false, a skipped time
+    /// does not run and a repeated time runs twice.
     is_fixed_time: bool,
     zone: Arc<TimeZone>,
 }
@@ -86,7 +89,8 @@ fn words_of(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
     Ok(words)
 }
 
-/// Returns the expression in a form that nodes before log format 5 read, too. `None` if it has `L`, `W` or `#`.
+/// Rewrites the expression so that releases from before log format 5 can parse it. Returns `None` if it uses `L`, `W`
+/// or `#`, which they do not support.
 pub(crate) fn for_older_nodes(expression: &str) -> Option<String> {
     let words = words_of(expression.trim(), Dialect::Debian).unwrap_or_default();
     let moves = |(at, word): (usize, &&str)| word.split(',').any(|item| MovingDay::parse(item, at).is_some());
@@ -156,8 +160,8 @@ impl Cron {
         }
     }
 
-    /// Returns the run nearest to `second` that is after `past`. It replaces a run that was planned at `second` with other
-    /// time zone rules.
+    /// Returns the run that is nearest to `second` and later than `past`. This corrects a run that was planned for
+    /// `second` under different time zone rules.
     pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(LARGEST_SHIFT));
@@ -170,7 +174,8 @@ impl Cron {
         Some(self.zone.find_local_time_type(at).ok()?.ut_offset().into())
     }
 
-    /// Returns the first second at which the zone's clocks show `local`, or at which they jump over it.
+    /// Converts the local time `local` to Unix seconds. For a repeated time, returns the first occurrence. For a
+    /// skipped time, returns the moment of the clock change.
     fn first_reaching(&self, local: i64) -> Option<i64> {
         let (before, after) = (self.offset(local - DAY)?, self.offset(local + DAY)?);
         for offset in [before, after] {
@@ -206,10 +211,11 @@ impl Cron {
                 has(4, time.month()) && (days == [true; 2] || (self.takes_either_day && days != [false; 2]));
             at += i64::from(match () {
                 () if !has(4, time.month()) && time.day() < 27 => (27 - time.day()) * 86_400,
-                // The step ends before midnight, because the day may be a short one.
+                // Skip only to the hour 21, because daylight saving may shorten the day, and a longer step could pass
+                // midnight.
                 () if !is_day && time.hour() < 21 => (21 - time.hour()) * 3_600,
                 () if !is_day => 3_600 - time.num_seconds_from_midnight() % 3_600,
-                // The clocks of the Chatham Islands change at a quarter to the hour.
+                // Step by quarter hours, because the clocks of the Chatham Islands change at 45 minutes past the hour.
                 () if !has(2, time.hour()) => 900 - time.num_seconds_from_midnight() % 900,
                 () if !has(1, time.minute()) => 60 - time.second(),
                 () if !has(0, time.second()) => 1,

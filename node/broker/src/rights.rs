@@ -123,7 +123,7 @@ impl User {
 }
 
 impl Rights {
-    /// Returns no right at all, for the tasks of a port that serve no user.
+    /// Returns an empty set of rights, for a port's tasks that act for no user.
     pub fn none() -> Self {
         Self::Of(Arc::new(User {
             name: "-".to_owned(),
@@ -135,7 +135,7 @@ impl Rights {
         }))
     }
 
-    /// Fails if `right` is missing for the topic of this name. A `*` or `>` in the name is no wildcard.
+    /// Fails unless the user has `right` for `topic`. The name is taken literally: `*` and `>` in it are not wildcards.
     #[inline]
     pub(crate) fn check_name(&self, right: TopicRight, topic: &str) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
@@ -158,7 +158,7 @@ impl Rights {
         self.check_name(TopicRight::Subscribe, topic)
     }
 
-    /// Fails if a topic that `pattern` matches may not be read.
+    /// Fails unless the user may read every topic that `pattern` matches.
     pub(crate) fn check_follow(&self, pattern: &str) -> Result<(), Forbidden> {
         if matches!(self, Self::Of(user) if user.inbox.cover(pattern)) {
             return Ok(());
@@ -181,7 +181,7 @@ impl Rights {
         }
     }
 
-    /// Fails if `right` is missing for a topic that `pattern` matches.
+    /// Fails unless the user has `right` for every topic that `pattern` matches.
     pub(crate) fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
             return Ok(());

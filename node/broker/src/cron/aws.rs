@@ -2,8 +2,8 @@
 
 use super::fields::{FIELDS, HOUR, MONTH, WEEKDAY};
 
-/// Returns the five fields that mean what `words` mean at AWS, whose six fields begin with the minute and end with the year.
-/// Returns `None` unless a `?` stands where AWS has a day.
+/// Translates an AWS expression into five cron fields. AWS has six fields, from the minute to the year. Returns `None`
+/// unless one of AWS's two day fields is `?`.
 pub(super) fn translated(words: &[&str]) -> Option<String> {
     let [minute, hour, date, month, days, _year] = words else {
         return None;

@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 
 use chrono::{Datelike as _, NaiveDate};
 
-/// The name of a field, its first and its last value, and the names of its values.
+/// `(field name, lowest value, highest value, names of the values separated by spaces)`.
 pub(super) type Field = (&'static str, u32, u32, &'static str);
 
-/// Sunday is 0 and 7. In the dialect of NATS, it is only 0.
+/// The six fields, in order. Sunday is 0 or 7, but only 0 in the NATS dialect.
 pub(super) const FIELDS: [Field; 6] = [
     ("second", 0, 59, ""),
     ("minute", 0, 59, ""),
@@ -45,7 +45,7 @@ pub(super) fn range_and_step(item: &str, field: Field) -> Option<(RangeInclusive
     Some((values, step))
 }
 
-/// Writes the Sunday at the end of a range of days as 7, so that `mon-sun` rises.
+/// Rewrites Sunday as 7 where it ends a range of days, so that `mon-sun` is an ascending range.
 pub(super) fn with_sunday_last(days: &str) -> String {
     let day = |word| value(word, FIELDS[WEEKDAY]);
     let items = days.split(',').map(|item| {
@@ -61,13 +61,14 @@ pub(super) fn with_sunday_last(days: &str) -> String {
 /// A day whose date depends on the month. The forms are those of Quartz; days of the week count from Sunday as 0.
 #[derive(Clone, Copy)]
 pub(super) enum MovingDay {
-    /// `L`, or `L-2`: so many days before the last one.
+    /// `L` or `L-2`: this many days before the last day of the month.
     BeforeEnd(u32),
-    /// `15W`, or `LW` without a date: the nearest day from Monday to Friday in the same month.
+    /// `15W`: the day from Monday to Friday that is nearest to the 15th, within the month. `None` is `LW`, the month's
+    /// last workday.
     Workday(Option<u32>),
-    /// `friL`: the last such day of the week.
+    /// `friL`: the last Friday of the month. Holds the day of the week.
     Last(u32),
-    /// `fri#2`: the day of the week, and which one of the month it is.
+    /// `fri#2`: the second Friday of the month. Holds `(day of the week, occurrence)`.
     Numbered(u32, u32),
 }
 
@@ -141,7 +142,8 @@ impl Values {
         self.bits >> value & 1 == 1
     }
 
-    /// Returns whether the field matches a date, which has this value in it.
+    /// Returns whether this day field matches `date`. `value` is the date's day of the month or of the week, depending
+    /// on the field.
     pub(super) fn has_day(&self, value: u32, date: NaiveDate) -> bool {
         self.has(value) || self.moving.iter().any(|day| day.is(date))
     }

@@ -10,7 +10,7 @@ use super::{
     words_of,
 };
 
-/// For each field: its unit, the time after which it begins again, and the number of its values in that time.
+/// For each field: `(unit, cycle after which the field wraps around, units per cycle)`.
 const CYCLES: [(&str, &str, usize); 6] = [
     ("second", "minute", 60),
     ("minute", "hour", 60),
@@ -20,7 +20,8 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// A step that does not divide its field is reported if it runs more often than this percentage of an even interval's runs.
+/// A step such as `*/45` restarts in each cycle, so it can run more often than a true interval. It gets a warning if
+/// its runs exceed this percentage of the interval's runs.
 const MOST_RUNS_PERCENT: usize = 110;
 
 /// Returns the warning for an expression of one of Wiber's schedules, if it needs one.
@@ -70,7 +71,8 @@ fn of_other_dialect(written: &[&str], words: &[&str]) -> Option<String> {
     })
 }
 
-/// Checks the steps of the field at the position `at`. A step only picks values of its own field, and is no interval.
+/// Warns about a step such as `*/90` in the field at the position `at`. Authors mistake a step for an interval, but it
+/// only picks values within its own field.
 fn of_step(cron: &Cron, word: &str, at: usize) -> Option<String> {
     let ((unit, cycle, count), field) = (CYCLES[at], FIELDS[at]);
     let (name, first, ..) = field;
@@ -111,7 +113,8 @@ fn of_step(cron: &Cron, word: &str, at: usize) -> Option<String> {
     })
 }
 
-/// Returns whether the expression matches two cycles of a field in a row, such as two hours for the minute.
+/// Returns whether the expression runs in two consecutive cycles of the field `at`. For the minute field, that means
+/// two consecutive hours.
 fn goes_on(cron: &Cron, at: usize) -> bool {
     let has_pair = |at: usize| cron.fields[at].bits & cron.fields[at].bits >> 1 != 0;
     match at {
@@ -130,7 +133,7 @@ fn of_star_before_step(words: &[&str]) -> Option<String> {
     ))
 }
 
-/// Finds a month that the expression names, and that has none of its dates.
+/// Warns if a listed month has none of the listed days, as with 31 April.
 fn of_missing_date(cron: &Cron, words: &[&str]) -> Option<String> {
     let dates = &cron.fields[DATE];
     if !dates.moving.is_empty() || words[MONTH].contains(['*', '?', '-', '/']) {
@@ -150,7 +153,8 @@ fn of_missing_date(cron: &Cron, words: &[&str]) -> Option<String> {
     ))
 }
 
-/// Finds the pairs of days whose author expects that both must match.
+/// Warns if the author probably expects that the day of the month and the day of the week must both match. Cron runs if
+/// either matches.
 fn of_either_day(cron: &Cron, words: &[&str]) -> Option<String> {
     let (dates, days) = (cron.fields[DATE].bits, cron.fields[WEEKDAY].bits & 0x7f);
     let (first, count) = (dates.trailing_zeros(), dates.count_ones());

@@ -1,4 +1,4 @@
-//! Time zones, from the newer of two copies of the IANA database: that of the machine, and that in this program.
+//! Loads time zones from the IANA database. Prefers the machine's copy or the built-in copy, whichever is newer.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,8 @@ use tz::TimeZone;
 use wiber_protocol::status::{ZoneRules, ZoneSource};
 
 const MACHINE_FOLDER: &str = "/usr/share/zoneinfo";
-/// The files that name the version, each with the text before it. Linux has the first, BSD and macOS have the others.
+/// Where to find the database's version: `(file name, text that precedes the version)`. Linux has the first file, and
+/// BSD and macOS have the others.
 const VERSION_FILES: [(&str, &str); 3] = [("tzdata.zi", "# version "), ("+VERSION", ""), ("version", "")];
 
 /// The rules that this process uses. The machine's version is read once.
@@ -70,7 +71,7 @@ pub(super) fn rules_with(folder: &Path) -> ZoneRules {
     }
 }
 
-/// Returns the order of a version such as `2025b`. After `z` comes `za`.
+/// Returns a sort key for a version such as `2025b`. The letters `za` sort after `z`.
 fn rank(version: &str) -> Option<(u16, &str)> {
     let (year, letters) = version.split_at_checked(4)?;
     Some((year.parse().ok()?, letters))

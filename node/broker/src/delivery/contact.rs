@@ -41,7 +41,8 @@ struct Signs {
     reached: u64,
     /// When the worker last sent a command.
     spoke: Option<Instant>,
-    /// The member's counts of ended deliveries, as last seen. `ack_timeout_ms` is the group's timeout, as last seen.
+    /// The member's `(count of ended deliveries, delivery number of the last timeout)`, as last seen. `ack_timeout_ms`
+    /// is the group's timeout, as last seen.
     ended: Ends,
     ack_timeout_ms: u64,
 }

@@ -18,7 +18,8 @@ impl<'a> AckSubject<'a> {
         let mut parts = rest.split(['.']);
         let (stream, consumer, offset) = (parts.next()?, parts.next()?, parts.nth(1)?.parse().ok()?);
         let (delivery, time_ns) = (parts.next()?, parts.next()?);
-        // Only a finish needs these numbers, and no delivery has the number 0.
+        // Default to 0 if the consumer id or delivery number cannot be parsed. Only a finish uses them, and 0 matches
+        // no real delivery.
         let receipt = Receipt {
             consumer: time_ns.parse().map_or(0, |ns: u64| ns % 1_000),
             offset,
@@ -39,7 +40,7 @@ impl<'a> AckSubject<'a> {
 /// Parses the body of an acknowledgement.
 pub fn parse(body: &[u8]) -> Option<Ack> {
     if let Some(options) = body.strip_prefix(b"-NAK") {
-        // As in `nats-server`, a delay that cannot be read is no delay.
+        // As in `nats-server`, a delay that cannot be parsed counts as 0.
         let json: serde_json::Value = serde_json::from_slice(options).unwrap_or_default();
         let as_text = || {
             parse_duration(json["delay"].as_str().or(str::from_utf8(options).ok())?.trim())?

@@ -14,8 +14,9 @@ use super::{
 
 /// A batch is dropped when it gets no message for this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The limits of a connection's open batches, and of those of all connections. Beyond them, the batch is dropped. The bodies may
-/// also have the size of the largest message. Their subjects and headers may have [`MAX_HEADER_BYTES`] more.
+/// The limits of open batches. A batch that exceeds a limit is dropped. One connection may have `MAX_OPEN` batches.
+/// Their bodies may total `MAX_BYTES` or the maximum message size, whichever is larger. Subjects and headers may add
+/// [`MAX_HEADER_BYTES`] to that. `MAX_TOTAL_BYTES` applies to all connections together.
 const MAX_OPEN: usize = 50;
 const MAX_BYTES: usize = 4 << 20;
 const MAX_HEADER_BYTES: usize = 1 << 20;
@@ -23,7 +24,7 @@ const MAX_TOTAL_BYTES: usize = 128 << 20;
 
 #[derive(Default)]
 pub(crate) struct Batches {
-    /// By connection, and then by stream and id.
+    /// The uncommitted batches, by connection id and then by `(stream, batch id)`.
     open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
     /// For each connection, the last batch that was dropped at a limit, and the error. The message that hit the limit often
     /// asks for no answer, so the error is kept for the answer to the commit.
@@ -40,13 +41,14 @@ struct Open {
 }
 
 impl Batches {
-    /// Returns the number by which a further connection names its batches.
+    /// Allocates an id for a new connection.
     pub(crate) fn new_owner(&mut self) -> u64 {
         self.last_owner += 1;
         self.last_owner
     }
 
-    /// Adds a message to the batch `id`. Returns the batch if this is its commit. After an error, the batch is gone.
+    /// Adds a message to the batch `id`. If the message commits the batch, returns all of the batch's messages. An
+    /// error discards the batch.
     pub(crate) fn add(
         &mut self,
         client: u64,
@@ -146,7 +148,8 @@ impl Batches {
             (all + batch.bytes, bodies + batch.body_bytes)
         });
         require_with(
-            // A record can have its headers twice, and all records must fit into one log entry.
+            // Headers have a limit of their own: a record may store them twice, parsed and raw, and the whole batch
+            // must fit into one log entry.
             bodies <= max_body_bytes && all - bodies <= MAX_BYTES && all <= max_body_bytes + MAX_HEADER_BYTES,
             (400, 10199),
             format_args!(

@@ -23,7 +23,7 @@ const MAX_CONFIG_BYTES: usize = 16 << 10;
 const MAX_DESCRIPTION: usize = 4_096;
 
 const SECOND: i64 = 1_000_000_000;
-/// Shorter times of a stream, and shorter heartbeat intervals, are refused.
+/// The minimum for a stream's `max_age` and `duplicate_window`, and for a consumer's heartbeat interval.
 const SHORTEST_TIME: i64 = SECOND / 10;
 
 /// Parses a request. An empty one has all defaults.
@@ -50,7 +50,7 @@ pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
 fn without_defaults(fields: Map<String, Value>) -> Map<String, Value> {
     let chosen = fields.into_iter().filter_map(|(key, value)| {
         let value = match value {
-            // Empty values in the metadata are the user's text.
+            // Keep empty values inside `metadata`: they are the user's data, not defaults.
             Value::Object(fields) if key != "metadata" => without_defaults(fields).into(),
             other => other,
         };
@@ -88,7 +88,8 @@ fn refuse_negative_replicas(count: i64) -> Result<(), ApiError> {
     require(count >= 0, (400, 10133), "replicas count cannot be negative")
 }
 
-/// Fails if there is an `unknown` field: with an error of these numbers if `nats-server` knows the field.
+/// Fails if `unknown` names any field. A `nats-server` feature that Wiber lacks gets the given error codes. Any other
+/// field is reported as invalid JSON.
 fn refuse_unknown(unknown: &[String], (code, err_code): (u16, u16)) -> Result<(), ApiError> {
     match unknown.first() {
         Some(key) if UNSUPPORTED.contains(&key.as_str()) => Err(ApiError::new(
@@ -122,7 +123,7 @@ fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
     require_with(!is_corrected, (400, 10157), format_args!("pedantic mode: {text}"))
 }
 
-/// Returns whether the text of a request says nothing.
+/// Returns whether a request's body is empty, `{}` or `null`.
 pub fn is_empty(json: &[u8]) -> bool {
     matches!(json.trim_ascii(), [] | b"{}" | b"null")
 }
@@ -166,7 +167,8 @@ fn millis(ns: i64) -> Option<u64> {
     limit(ns).map(|ns| ns.div_ceil(1_000_000))
 }
 
-/// Reads a configuration from the log. A node wrote it, so only a later version can have a form that this one rejects.
+/// Parses a configuration from the log. That can fail only if a newer version of Wiber wrote it, and then the defaults
+/// are used.
 fn stored<T: DeserializeOwned + Default>(json: &str) -> T {
     serde_json::from_str(json).unwrap_or_else(|error| {
         tracing::error!(target: "nats", "using defaults for a configuration that this version cannot read: {error}");

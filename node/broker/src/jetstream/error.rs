@@ -83,7 +83,7 @@ impl ApiError {
     }
 }
 
-/// Like [`require`], for a text that is made only if it is needed.
+/// Like [`require`], but formats the error's text only if the condition fails.
 pub fn require_with(
     condition: bool,
     (code, err_code): (u16, u16),

@@ -63,7 +63,7 @@ impl Routes {
 pub(crate) struct RouteCache(Mutex<Arc<Routes>>);
 
 impl RouteCache {
-    /// The caller must hold no lock of the state.
+    /// Returns the routes, and rebuilds them first if a stream has changed. The caller must not hold the state's lock.
     pub(crate) fn current(&self, replica: &Replica) -> Arc<Routes> {
         let (mut routes, state) = (self.0.lock(), replica.state());
         if state.streams.streams_revision != routes.revision {

@@ -46,7 +46,8 @@ impl Schedule {
         schedule.ok_or(ApiError::new(400, 10189, "message schedules pattern is invalid"))
     }
 
-    /// Returns the next time of a repeating schedule that was due at `due_us`. The times up to `now_us` are left out.
+    /// Returns the first run after `now_us` of a repeating schedule that was last due at `due_us`. Missed runs are
+    /// skipped.
     fn next(&self, due_us: i64, now_us: i64) -> Option<i64> {
         match self {
             Self::At(_) => None,
@@ -56,7 +57,7 @@ impl Schedule {
     }
 }
 
-/// Sets when a checked message is first due, if it is a schedule.
+/// If the message defines a schedule, sets the time of its first run. The message must already be checked.
 pub(crate) fn begin(draft: &mut Draft<'_>, now_us: i64) {
     if draft.rules.rollup.is_some()
         && draft.header("Nats-Schedule").is_some()
@@ -136,7 +137,7 @@ impl Target {
         Ok(())
     }
 
-    /// Returns whether `subject` is a single subject of the stream, and not that of `draft`.
+    /// Returns whether `subject` has no wildcard, belongs to this stream, and differs from the subject of `draft`.
     fn has_other(&self, subject: &str, draft: &Draft<'_>) -> bool {
         let is_single = pattern(subject).is_some_and(|subject| subject.is_literal())
             && self.check_size(subject, 0, 0).is_ok();
@@ -144,7 +145,8 @@ impl Target {
     }
 }
 
-/// Returns the message of a `schedule` that was due at `due_us`. It has the body and the other headers of `content`.
+/// Builds the message for the run of `schedule` that was due at `due_us`. The body and the ordinary headers come from
+/// `content`.
 pub(crate) fn fire(
     schedule: &Draft<'_>,
     content: &Record,

@@ -104,7 +104,8 @@ impl Target {
         }
     }
 
-    /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
+    /// Checks a client's message, and parses its `Nats-*` headers. Expectations, such as the last sequence, are checked
+    /// later, when the record is applied.
     pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
         // A subject that ends in `>` needs another check. The right `a.*` matches `a.>` as plain text, but an expectation
@@ -145,8 +146,8 @@ impl Target {
         Ok(draft)
     }
 
-    /// Checks a message of a batch. Expectations and rollups refer to the stream before the batch, so they must not concern
-    /// the subjects of the `earlier` messages.
+    /// Checks a message of an atomic batch. `earlier` has the subjects of the batch's previous messages. An expectation
+    /// or rollup must not cover those subjects, because it refers to the stream as it was before the batch.
     pub(crate) fn check_in_batch<'a>(
         &self,
         draft: Draft<'a>,
@@ -203,7 +204,8 @@ impl Target {
         }
     }
 
-    /// Applies the subject transform to a message that cannot be refused, unless the result is no storable subject.
+    /// Applies the subject transform, but keeps the original subject if the new subject is empty or too long. This is
+    /// for messages that cannot be refused.
     pub(crate) fn transform_if_possible(&self, draft: &mut Draft<'_>) {
         let subject = draft.subject.clone();
         self.transform(draft);
@@ -212,7 +214,7 @@ impl Target {
         }
     }
 
-    /// Returns whether publishers can give a message of the stream this subject.
+    /// Returns whether a published message can be stored under `subject`, directly or through the subject transform.
     pub(crate) fn has_subject(&self, subject: &str) -> bool {
         self.subjects.iter().any(|own| own.matches(subject))
             || self
@@ -247,7 +249,8 @@ impl Target {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // A watcher must get the time to see that a message has come and gone, even if no marker follows it.
+            // Raise a short time to live to that of the delete markers, so that a watcher has time to see the message
+            // even if no marker follows it.
             if let Some(least) = self
                 .config
                 .marker_seconds()
@@ -284,7 +287,7 @@ impl Target {
                 (400, 10193),
                 "missing sequence for expected last sequence per subject",
             )?;
-            // A refusal reveals the newest sequence of these subjects.
+            // Require the right for the named subjects, because a failed expectation reveals their newest sequence.
             rights.check_in_stream(SubjectUse::publish(&self.name, Some(named)), &self.subjects)?;
         }
         if let Some(offset) = of_subject {
@@ -298,7 +301,8 @@ impl Target {
         draft.rules.expect_id =
             headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
         if draft.rules.expect_id.is_some() {
-            // A refusal reveals the id of the newest message, whatever its subject.
+            // Require the right for all subjects, because a failed expectation reveals the id of the stream's newest
+            // message.
             rights.check_in_stream(SubjectUse::publish(&self.name, Some(">")), &self.subjects)?;
         }
         Ok(())
@@ -345,7 +349,7 @@ impl Target {
             }
         };
 
-        // Deleting the messages of other subjects is a purge.
+        // A rollup that deletes the messages of other subjects is a purge, so it needs the right `manage`.
         if rollup == Rollup::All || !Pattern::new(subject).is_ok_and(|subject| subject.is_literal()) {
             rights.check_topic(TopicRight::Manage, &self.name)?;
             let subjects = (rollup == Rollup::Subject).then_some(subject);
@@ -355,7 +359,7 @@ impl Target {
     }
 }
 
-/// Returns the id of a record for a `Nats-Msg-Id`. A hash replaces an id that a record cannot have.
+/// Converts a `Nats-Msg-Id` into a record id. A value that is not a valid record id is replaced by its hash.
 fn record_id(id: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(id) {
         Ok(id) if check_id(id).is_ok() => id.into(),

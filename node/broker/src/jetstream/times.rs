@@ -1,4 +1,4 @@
-//! Times and durations in the forms of NATS, which are those of Go.
+//! Parses and formats times and durations as NATS does, in the formats of the Go language.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ pub fn time_text(us: Option<i64>) -> String {
     }
 }
 
-/// A time in RFC 3339, which is shown as its client wrote it.
+/// An RFC 3339 time. The original text is kept, so that clients get back exactly what they sent.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch. Rounded up, so that a record is before `us` exactly if it is before the client's
-    /// time, which can have nanoseconds.
+    /// Microseconds since the Unix epoch. The client's time can have nanoseconds, and is rounded up so that "record is
+    /// before this time" gives the same answer for both.
     pub us: i64,
     text: String,
 }
 
 impl Time {
-    /// Returns false for the time that Go writes where none is set.
+    /// Returns false for Go's zero time, `0001-01-01T00:00:00Z`, which means "not set".
     pub fn is_set(&self) -> bool {
         self.us != -62_135_596_800_000_000
     }

@@ -14,18 +14,20 @@ pub(crate) struct Transform {
     parts: Vec<Part>,
 }
 
-/// A part of the destination. Positions are those of the subject's parts.
+/// One dot-separated part of the destination. A *position* is an index into the dot-separated parts of the incoming
+/// subject.
 enum Part {
     Text(String),
     /// The subject from this position on.
     Rest(usize),
     Wildcard(usize),
-    /// The hash of these parts, or of the whole subject, modulo a number.
+    /// `(partition count, positions)`: the hash of the parts at those positions, modulo the count. An empty list hashes
+    /// the whole subject.
     Partition(u32, Vec<usize>),
     Random(u32),
-    /// A part with dots in place of a text.
+    /// `(position, separator)`: the part at that position, with each separator replaced by a dot.
     Split(usize, String),
-    /// A part that is cut by a number of bytes.
+    /// `(position, kind of cut, length in bytes)`: the part at that position, split or shortened.
     Cut(usize, Cut, usize),
 }
 
@@ -40,7 +42,7 @@ enum Cut {
 }
 
 impl Transform {
-    /// An empty `source` stands for all subjects. Fails with the reason.
+    /// Parses a transform. An empty `source` means all subjects. The error says what is invalid.
     pub(crate) fn new(source: &str, destination: &str) -> Result<Self, String> {
         let source = pattern(if source.is_empty() { ">" } else { source }).ok_or("invalid subject")?;
         let positions = |wanted| {
@@ -92,7 +94,7 @@ impl Transform {
         Pattern::new(&parts.join(".")).expect("only the last part can be >")
     }
 
-    /// Returns `None` if the source does not match `subject`.
+    /// Returns the transformed subject, or `None` if `subject` does not match the source pattern.
     pub(crate) fn apply(&self, subject: &str) -> Option<String> {
         let words: Vec<_> = self
             .source
@@ -128,7 +130,7 @@ impl Transform {
 }
 
 impl Part {
-    /// `stars` are the positions of the source's wildcards.
+    /// Parses one part of a destination. `stars` are the positions of the `*` wildcards in the source pattern.
     fn parse(text: &str, stars: &[usize]) -> Result<Self, String> {
         let number = |word: &str| {
             word.parse::<u32>()

@@ -25,17 +25,20 @@ const PATIENCE_MS: u64 = 30_000;
 const LONG_MS: u64 = 60_000;
 /// Replaces `LONG_MS` for a running job while no job waits and the usual run time is still unknown.
 const FIRST_RUN_MS: u64 = 300_000;
-/// Where attempts are slow, a job may wait or run this many times as long as the longest recent ones.
+/// In a group with slow jobs, the limit for waiting or running is this multiple of the usual run time, if that exceeds
+/// `LONG_MS`.
 const HUNG_FACTOR: u64 = 5;
-/// From this many failures in a row, a group can count as failing. From this many failures of one job, the job can count as
-/// poison.
+/// The minimum number of failures in a row for a group to count as failing. Also the minimum number of failures for a
+/// single job to count as poison.
 const MANY_FAILURES: u64 = 3;
-/// With this many retrying jobs and no recent success, failures in a row are not the fault of single jobs.
+/// If this many jobs are retrying and none has succeeded recently, consecutive failures are blamed on the whole group
+/// rather than on single jobs.
 const MANY_RETRYING: u64 = 10;
 /// A group is unreliable if this share of its recent attempts has failed, in at least `UNRELIABLE_JOBS` different jobs.
 const UNRELIABLE_SHARE: f64 = 0.2;
 const UNRELIABLE_JOBS: f64 = 5.0;
-/// The time constants of the rates and of the shares, in seconds.
+/// The time constants of the decaying sums, in seconds. `SHORT_S` is for the current rates, and `LONG_S` for the share
+/// of failures.
 const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
 
@@ -43,14 +46,14 @@ const LONG_S: f64 = 120.0;
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
-    /// Without the jobs that the next three fields count.
+    /// The group's job counts, without the jobs in `in_paused_lanes`, `sleeping` and `behind_sleepers`.
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
     pub sleeping: u64,
     pub behind_sleepers: u64,
     pub signs: Signs,
     pub parked_keys: u64,
-    /// The date of the last dead letter, while the group's events have it.
+    /// The cluster time of the last dead letter, if it is still among the group's recent events.
     pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
     /// Whether the node knows no leader. No group can make progress then, so this time does not count as a stall.
@@ -74,12 +77,12 @@ pub(crate) struct Facts {
     pub waited_ms: Option<u64>,
 }
 
-/// Sums in which older events count less.
+/// Exponentially decaying sums of elapsed time and attempts, in which older events count less.
 #[derive(Clone, Copy, Default)]
 struct Recent {
     seconds: f64,
     done: f64,
-    /// The runs that have ended their jobs or put them to sleep.
+    /// The attempts that have completed their job or put it to sleep.
     good: f64,
     failed: f64,
     first_failed: f64,
@@ -114,19 +117,19 @@ pub(crate) struct Pace {
     attempts: Attempts,
     short: Recent,
     long: Recent,
-    /// Three times, in this order: since when jobs are open and none was done, since when jobs have been waiting, and since
-    /// when jobs could start and none did.
+    /// `stalled_since`: since when jobs have been open and none has succeeded. `waiting_since`: since when jobs have
+    /// been waiting. `idle_since`: since when jobs could have started and none has.
     stalled_since: Instant,
     waiting_since: Instant,
     idle_since: Instant,
-    /// The first failure after the last success, with the sums before it.
+    /// Set during a streak of failures: `(time of the first failure, attempt counters before the streak)`.
     failing: Option<(Instant, Attempts)>,
     last_failure: Option<Instant>,
-    /// The oldest delivery, and when it was first seen.
+    /// `(number of the oldest running delivery, time at which it was first seen)`.
     running: Option<(u64, Instant)>,
-    /// The longest of the recent means of the timed attempts.
+    /// The usual run time of an attempt: a slowly decaying maximum of each round's mean run time.
     usual_ms: Option<u64>,
-    /// The offset and the age of the oldest job, and whether that was read from its record.
+    /// The oldest open job: `(offset, age in milliseconds, whether the age was read from its record)`.
     oldest: Option<(u64, u64, bool)>,
     waited_ms: Option<u64>,
     ran_ms: Option<u64>,
@@ -152,7 +155,7 @@ fn ms(from: Instant, to: Instant) -> u64 {
 }
 
 impl Pace {
-    /// Returns the pace of a group that had nothing to do at the time `at`, after these `attempts`.
+    /// Starts tracking a group that was idle at the time `at`. `attempts` are its counters at that time.
     pub(crate) fn new(at: Instant, attempts: Attempts) -> Self {
         Self {
             at,
@@ -172,7 +175,7 @@ impl Pace {
         }
     }
 
-    /// Returns whether this round should read two records for their times: the oldest job's, and the last started job's.
+    /// Returns which publish times this round should read from the log: `[oldest open job, last started job]`.
     pub(crate) fn wants_times(&self, facts: &Facts) -> [bool; 2] {
         [
             open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
@@ -180,7 +183,8 @@ impl Pace {
         ]
     }
 
-    /// Adds the facts of a round, and returns the group's progress. `newly_lost` counts the jobs that it has lost lately.
+    /// Adds the facts of a round, and returns the group's progress. `newly_lost` counts the jobs that the group has
+    /// lost recently.
     pub(crate) fn next(&mut self, facts: &Facts, newly_lost: u64, now: Instant) -> Progress {
         self.advance(facts, now);
         let counts = JobCounts {
@@ -238,7 +242,8 @@ impl Pace {
         (self.at, self.attempts) = (now, facts.signs.attempts);
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        // If the group had no jobs in the last round, they may have arrived just now. So its timers start now, too.
+        // Also restart the timers if the group had no jobs in the previous round, because its jobs may have arrived
+        // only just now.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),

@@ -18,8 +18,8 @@ use crate::clock::Clock;
 
 /// The length of a window, in microseconds.
 const WINDOW_US: u64 = 10_000_000;
-/// Maximum number of topics that are counted in one window. Further topics have the rate 0. A busy topic is among the
-/// first ones of each window.
+/// Maximum number of topics that are counted in one window. Further topics show the rate 0. Busy topics are still
+/// counted, because they are written early in each window.
 const MAX_TOPICS: usize = 50_000;
 
 /// A number of records, and the total size of their bodies.

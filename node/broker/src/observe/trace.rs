@@ -169,7 +169,8 @@ impl Trace {
         self.0.clock.clock().monotonic_us()
     }
 
-    /// Returns the role events that have left the ring, oldest first. They tell a new reader why the leader leads.
+    /// Returns the role events that have dropped out of the ring buffer, oldest first. They show a new subscriber how
+    /// the current leader was elected.
     pub(crate) fn earlier_roles(&self) -> Vec<TraceEvent> {
         let earlier = self.0.earlier_roles.lock();
         earlier.iter().map(|event| TraceEvent::clone(event)).collect()

@@ -1,4 +1,4 @@
-//! Finds the groups and NATS consumers that need a person, for the alerts and the page.
+//! Finds the groups and NATS consumers that need an operator's attention, for the alerts and the dashboard.
 //!
 //! There may be 100,000 groups, and the metrics can name only a few. So the node itself remembers since when each group has
 //! had each trouble, and names the groups that have had it longest. If any group passes an alert's threshold, a named group
@@ -33,7 +33,7 @@ pub enum Trouble {
     ParkedKeys,
     /// Records wait, and the group has no member that can take them.
     NoMember,
-    /// Records wait for their first delivery, and neither the oldest open record changes nor does the lag fall.
+    /// Records wait for their first delivery, but the oldest open record stays the same and the lag does not fall.
     Stuck,
     Lag,
     /// Records were deleted lately before the group had ended them. The trouble's start is the time of the last loss.
@@ -72,7 +72,7 @@ impl Trouble {
 pub struct Troubled {
     pub trouble: Trouble,
     pub count: usize,
-    /// Up to [`MAX_NAMED`] of them, each with the start of its trouble.
+    /// Up to [`MAX_NAMED`] of the affected groups, each with the time at which its trouble began.
     pub named: Vec<(Instant, GroupLine)>,
 }
 
@@ -92,7 +92,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Returns the number of a group's sleepers, and of the jobs that wait for their keys.
+    /// Returns a group's counts `[sleeping jobs, jobs that wait behind a sleeping job with the same key]`.
     pub fn sleepers(&self, topic: &str, group: &str) -> [u64; 2] {
         let known = self
             .progress
@@ -125,23 +125,24 @@ struct Seen {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
-    /// In a queue with sleepers, the number of runs that have ended well. Its oldest open record may not change for days.
+    /// The number of successful attempts, if the queue has sleeping jobs. It shows progress there, because the oldest
+    /// open record may sleep for days.
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
-    /// For each of [`Trouble::ALL`].
+    /// When each trouble began, in the order of [`Trouble::ALL`]. `None` if the group does not have that trouble.
     since: [Option<Instant>; Trouble::ALL.len()],
 }
 
 /// Compares each round of samples with the one before.
 #[derive(Default)]
 pub(crate) struct Watch {
-    /// By topic and group. `None` before the first round, whose dead letters may be of any age.
+    /// The previous round's observations, by topic and group. `None` before the first round.
     seen: Option<BTreeMap<(String, String), (Seen, Pace)>>,
     last_round: Option<Instant>,
-    /// The losses that are not new in the first round.
+    /// The jobs that were lost before the node started. The first round does not report them as new.
     earlier: Losses,
-    /// The date of the node's start. A dead letter from then on is new in the first round, too.
+    /// The cluster time at which the node started. The first round reports only dead letters from this time on.
     began_ms: i64,
 }
 
@@ -253,7 +254,7 @@ impl Seen {
         let stands = (line.next_offset, good_runs) == (self.next_offset, self.good_runs)
             && lag >= self.lag
             && lag > sample.pending;
-        // The count begins again when a group is moved.
+        // The count of lost jobs can fall, because it restarts when the group is moved to another offset.
         let (more_lost, were_lost) = match sample.facts.counts.lost.checked_sub(self.lost) {
             Some(more) => (more, self.newly_lost),
             None => (sample.facts.counts.lost, 0),

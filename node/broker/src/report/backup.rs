@@ -1,4 +1,5 @@
-//! Makes a backup of a running node's replica, as a stream of bytes, and the pieces that continue it.
+//! Makes backups of a running node. A full backup is a stream of bytes. A continuous backup extends it with *pieces*,
+//! which hold the later log entries.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,7 +15,8 @@ use crate::{platform::runtime, replica::Replica};
 const MAX_BACKUPS: usize = 2;
 /// The node must get the read index from a majority within this time.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
-/// A continuous backup asks another node after this time.
+/// How long a request for a piece waits for this node to catch up with the leader. The time is short, so that the
+/// backup can ask another node.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log entries in one part of the stream, in bytes. Only one part is in memory at a time.
@@ -102,11 +104,13 @@ pub(crate) async fn send(
     })
 }
 
-/// Returns the first and the last log index of the backup, and its beginning with the snapshot. Blocks.
+/// Starts a backup. Returns `((first log index, last log index), encoder, first bytes including the snapshot)`. Blocks
+/// on the disk.
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
+    // Choose the last index only after reading the snapshot. The backup then includes the chunks into which cleaning
+    // has copied the records from before the cut.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
@@ -126,7 +130,8 @@ fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), En
     Ok(((first, last), encoder, begin))
 }
 
-/// Returns the next committed entries behind the entry `after`, which must have this checksum if one is given.
+/// Returns a piece with the committed entries that follow the index `after`. If `checksum` is given, the entry at
+/// `after` must have that checksum.
 pub(crate) async fn piece(
     replica: &Replica,
     cluster_id: ClusterId,
@@ -144,7 +149,8 @@ pub(crate) async fn piece(
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
     );
-    // Without a majority, the entries that are known to be committed are still worth saving.
+    // If no majority has answered, fail only if there is nothing to send. Entries that are known to be committed are
+    // still worth saving.
     let is_confirmed = confirmed.is_ok();
     if last <= after {
         confirmed?;

@@ -12,9 +12,9 @@ use crate::{
     clock::BEAT, observe::counters::count, raft::RaftState, replica::Replica, report::status::StatusBoard,
 };
 
-/// After a change of leadership, the task checks every change of the engine's state, so that the events of an election
-/// get exact times. It does so until a leader is known and this node's log is committed, and at most this long.
-/// Otherwise it checks once per [`BEAT`].
+/// The longest time for which the task reacts to every change of the Raft state after a change of leadership. That
+/// gives an election's events exact times. The phase ends early once a leader is known and this node's log is
+/// committed. At other times, the task checks once per [`BEAT`].
 const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
@@ -92,7 +92,8 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
         match now.leader {
             Some(leader) => {
                 count(&board.local.counters.leader_changes);
-                // A founding member can hear its leader before it has the membership. Its new role is logged then.
+                // Log nothing while the membership is unknown. A founding node can hear its leader that early, and logs
+                // its new role once the membership arrives.
                 if now.role != Role::Leader && now.role == seen.role && state.voters().next().is_some() {
                     tracing::info!(target: "raft", "follows {} in term {}", name(leader), now.term);
                 }
@@ -133,7 +134,7 @@ fn report_role(replica: &Replica, board: &StatusBoard, seen: &Seen, now: &Seen, 
     let text = match (now.role, now.leader) {
         (Role::Leader, _) => {
             let granted = replica.candidacy.votes(term);
-            // A quick election can end before this task has seen the candidate.
+            // Report the candidacy now if the election was so quick that this task never saw the node as a candidate.
             if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
                 say(Role::Candidate, asks());
             }

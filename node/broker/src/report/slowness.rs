@@ -13,7 +13,7 @@ use crate::{
 
 /// The interval between two checks for the log output.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Fewer flushes say nothing about the disk.
+/// The minimum number of flushes for judging whether the disk is slow.
 const MIN_FLUSHES: u64 = 8;
 
 /// Something that does not fit this node's timings.
@@ -44,7 +44,7 @@ fn word(network: NetworkKind) -> &'static str {
     }
 }
 
-/// Returns a warning if other members wait for different times than this node.
+/// Returns a warning if other nodes have a different `network` setting, and so different timeouts.
 fn other_words(replica: &Replica) -> Option<Misfit> {
     let own = replica.timings.network;
     let mut members: Vec<Member> = replica
@@ -78,11 +78,11 @@ pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
         let measured = format!("half of its flushes take {} ms or more", flush.as_millis());
         found.push(Misfit::slow("this node's disk is", measured, timings));
     }
-    // A follower sends no heartbeats, so its measurements are old.
+    // A follower does not judge round-trip times. It sends no heartbeats, so its measurements are outdated.
     if matches!(replica.followed(), Leader::Other { .. }) {
         return found;
     }
-    // A learner answers slowly while it copies the log, and no publish waits for it.
+    // Check only voters. A learner answers slowly while it copies the log, and no publish waits for a learner.
     let voters: Vec<Member> = replica.raft.state(|state| {
         let others = state.voters().filter(|id| *id != replica.own);
         others.filter_map(|id| state.member(id).cloned()).collect()

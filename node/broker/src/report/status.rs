@@ -142,7 +142,8 @@ impl StatusBoard {
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
         status.commit_index = index(state.commit_index());
         {
-            // The positions move meanwhile. Reading them from the lowest to the highest keeps them in order.
+            // The indexes keep advancing while they are read. Read them from the lowest to the highest (applied,
+            // flushed, last), so that the reported values keep that order.
             let applied = replica.state.read();
             status.flushed_index = index(log.flushed_index());
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
@@ -223,7 +224,8 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Not only the leader says it, because after a restore only the first node knows.
+        // Followers give this warning too, because after a restore only the first node knows that the backup is
+        // missing.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),
@@ -233,7 +235,8 @@ impl StatusBoard {
 
     fn with_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
         status.warnings.extend(replica.cleaner.obstacle());
-        // After a start, the node has only the time that it has saved.
+        // Do not warn right after startup. The node then knows only the backup time that it last saved, which may be
+        // outdated.
         let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
         let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
         if let Some(minutes @ 5..) = age_ms
@@ -481,7 +484,8 @@ impl StatusSource for StatusBoard {
     }
 }
 
-/// A leader whose disk hangs cannot tell the engine that it has given way.
+/// Returns the role to report. A leader that has given way because its disk hangs is shown as a follower, although the
+/// Raft engine still considers it the leader.
 fn role(replica: &Replica, state: RaftState<'_>) -> Role {
     match state.role() {
         Role::Leader if replica.disk.is_muted() => Role::Follower,

@@ -1,7 +1,8 @@
 //! Limits a user to some subjects of a stream. The same rule applies on every port.
 //!
-//! A right for a stream's topic grants all its subjects, unless the same right also names some of these subjects and not
-//! all of them. Then the user is *limited* to the named ones. On the client port, the subject of a record is its key.
+//! A right is a list of patterns. A pattern that matches a stream's name normally grants all of the stream's subjects.
+//! But if other patterns in the list cover only some of those subjects, the user is *limited* to the covered subjects.
+//! On the client port, the subject of a record is its key.
 
 use wiber_protocol::pattern::Pattern;
 use wiber_state::Streams;
@@ -22,7 +23,7 @@ pub struct SubjectUse<'a> {
 }
 
 impl<'a> SubjectUse<'a> {
-    /// The use by a message. A message without a key has the topic's name as its subject.
+    /// Describes a publish. A message without a key has the topic's name as its subject.
     pub fn publish(topic: &'a str, key: Option<&'a str>) -> Self {
         Self {
             right: TopicRight::Publish,
@@ -31,7 +32,7 @@ impl<'a> SubjectUse<'a> {
         }
     }
 
-    /// The use by a read of one key, or of all records.
+    /// Describes a read of `key`, or of all records if `key` is `None`.
     pub fn read(topic: &'a str, key: Option<&'a str>) -> Self {
         Self {
             right: TopicRight::Subscribe,
@@ -40,7 +41,7 @@ impl<'a> SubjectUse<'a> {
         }
     }
 
-    /// The use by a deletion of one key, or by a change of the whole topic.
+    /// Describes the deletion of `key`, or a change of the whole topic if `key` is `None`.
     pub fn manage(topic: &'a str, key: Option<&'a str>) -> Self {
         Self {
             right: TopicRight::Manage,
@@ -48,8 +49,8 @@ impl<'a> SubjectUse<'a> {
         }
     }
 
-    /// Returns whether the request can reach the records of more than the stream named `topic`: through a wildcard, or
-    /// through dead letters, which are copies.
+    /// Returns whether a read can reach a stream's records without naming the stream: through a wildcard in `topic`, or
+    /// through the copies in a dead-letter topic.
     fn is_indirect(&self) -> bool {
         matches!(self.right, TopicRight::Subscribe)
             && matches!(self.topic.split('.').next(), Some("dead" | "*" | ">"))
@@ -73,29 +74,30 @@ impl<'a> SubjectUse<'a> {
     }
 }
 
-/// Returns whether a granted pattern can limit a user in `stream`. A pattern that grants the topic itself, or an inbox,
-/// does not.
+/// Returns whether the pattern `granted` can limit a user to some subjects of `stream`. Patterns for inboxes never do,
+/// nor do patterns that match the stream's name.
 fn can_limit(granted: &Pattern, stream: &str) -> bool {
     let is_inbox = matches!(granted.as_str().split('.').next(), Some("_inbox" | "_INBOX"));
     !is_inbox && !granted.matches(stream)
 }
 
 impl Rights {
-    /// Returns whether some definition of streams could forbid `used`. If not, the streams need not be known.
+    /// Returns whether checking `used` needs the streams' definitions, because the user may be limited to some
+    /// subjects.
     #[inline]
     pub(crate) fn depends_on_streams(&self, used: SubjectUse<'_>) -> bool {
         let Self::Of(client) = self else {
             return false;
         };
         let granted = client.granted(used.right).0;
-        // The name of a stream has no dots.
+        // A topic with a dot in its name cannot be a stream.
         let may_be_stream =
             || !used.topic.contains('.') && granted.0.iter().any(|one| can_limit(one, used.topic));
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
     }
 
-    /// Fails if the user is limited to other subjects in one of the `streams`. The right for
-    /// the topic is checked elsewhere.
+    /// Fails if `used` touches subjects of a stream that the user is not granted. The caller must check the right for
+    /// the topic itself.
     pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {
@@ -129,7 +131,8 @@ impl Rights {
         })
     }
 
-    /// Like [`Self::check_subjects`], for using a NATS consumer with these `filters`. No filter stands for all subjects.
+    /// Like [`Self::check_subjects`], for reading through a NATS consumer with these `filters`. An empty list means all
+    /// subjects.
     pub(crate) fn check_filters(
         &self,
         stream: &str,

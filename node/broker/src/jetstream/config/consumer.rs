@@ -81,7 +81,7 @@ pub struct ConsumerConfig {
     unknown: Map<String, Value>,
 }
 
-/// Returns the setting about lanes or limits that a key of the metadata names.
+/// Maps a metadata key such as `wiber.lanes` to its group setting. Covers only the settings for lanes and limits.
 fn lane_setting(key: &str) -> Option<&'static Field> {
     let name = key.strip_prefix("wiber.")?;
     GroupPolicy::FIELDS

@@ -16,7 +16,8 @@ use wiber_state::WindowLimits;
 use super::{SECOND, is_default, limit, millis, pattern};
 use crate::jetstream::transform::Transform;
 
-/// With this key and the value `cluster` in its metadata, a stream of an earlier release changes to ages by cluster time.
+/// A metadata key. Setting it to `cluster` makes a stream from an earlier release measure its messages' ages by cluster
+/// time.
 const CLOCK: &str = "wiber.clock";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub enum Retention {
     WorkQueue,
 }
 
-/// Both kinds are stored on disk.
+/// The storage type that a client asks for. Wiber stores both types on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Storage {
@@ -37,7 +38,7 @@ enum Storage {
     Memory,
 }
 
-/// Has no effect.
+/// The compression that a client asks for. Wiber accepts the setting and ignores it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Compression {
@@ -116,7 +117,7 @@ pub struct StreamConfig {
     subject_transform: Option<Mapping>,
     #[serde(skip_serializing_if = "is_default")]
     republish: Option<Mapping>,
-    /// Whether the request fails instead of being corrected.
+    /// If true, a configuration that the server would otherwise correct is refused.
     #[serde(skip_serializing)]
     pedantic: bool,
     #[serde(flatten)]
@@ -203,9 +204,9 @@ impl StreamConfig {
             .collect()
     }
 
-    /// Returns the change that gives the stream this configuration in place of the revision `replaces`. `is_open` says
-    /// whether log format 3 may be used. A new stream with `max_age` then measures ages by cluster time, which needs that
-    /// format.
+    /// Builds the operation that stores this configuration. `replaces` is the stream's current revision, or 0 for a new
+    /// stream. `is_open` says whether log format 3 may be used. If so, a new stream with `max_age` measures ages by
+    /// cluster time.
     pub(crate) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {

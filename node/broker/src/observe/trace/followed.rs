@@ -1,7 +1,7 @@
-//! Followed publishes: the publishes of which every node traces every step, whatever the load.
+//! Chooses and tracks *followed* publishes. Every node traces every step of a followed publish, whatever the load.
 //!
-//! The node that receives a publish decides. A follower tells the leader by tracing the forward RPC. The leader tells
-//! all nodes with a flag in the log entry.
+//! The node that receives a publish decides whether to follow it. If that node is not the leader, it tells the leader
+//! by tracing the forward RPC. The leader tells all nodes with a flag in the log entry.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,8 @@ use wiber_protocol::{
 
 use super::Trace;
 
-/// Maximum number of followed entries that a node remembers. Later events of older entries are sampled like any other.
+/// Maximum number of followed log entries that a node remembers. Once an entry is forgotten, its events are sampled
+/// like all others.
 const FOLLOWED_ENTRIES: usize = 256;
 
 impl Trace {
@@ -21,7 +22,8 @@ impl Trace {
         self.0.permits.follow(self.monotonic_us())
     }
 
-    /// Remembers that the entry at `index` is followed. Forgets later entries, which this one has replaced.
+    /// Remembers that the log entry at `index` is followed. Forgets all higher indexes, because appending at `index`
+    /// has replaced those entries.
     pub(crate) fn follow_entry(&self, index: u64) {
         let mut followed = self.0.followed.lock();
         let earlier = followed.partition_point(|known| *known < index);

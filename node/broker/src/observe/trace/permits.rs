@@ -14,12 +14,12 @@ const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flushes that a node traces a second. The same limit applies separately to appends, commits,
 /// applies, publishes and deliveries.
 const LOCALS_PER_S: u64 = 100;
-/// Maximum number of submissions a second that a node follows. After a quiet time, it follows those of
-/// [`FOLLOWED_BURST_US`] at once.
+/// Maximum number of submissions per second that a node *follows*, which means tracing their every step. Unused permits
+/// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst for the events of followed publishes. They use the same permits as other events, but may borrow further
-/// ahead. So they have priority, and the rate of all events stays the same.
+/// The burst allowance for events of followed publishes, whose every step is traced. They share a rate limit with other
+/// events, but may borrow further into the future. That gives them priority without raising the total rate.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -59,7 +59,8 @@ impl Permits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // A traced forward tells the leader to follow its records, so only followed forwards are traced.
+            // Never sample a `Forward` here. Tracing a forward tells the leader to trace every step of its records,
+            // which is meant only for followed publishes.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }

@@ -1,11 +1,11 @@
-//! Puts into words why this node asks for votes, and why it has won.
+//! Builds the log messages that explain why this node asks for votes, and how it has won an election.
 
 use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// A node first asks for votes after the lease and one election timeout. If the leader has been silent for this many
-/// timeouts, the node's earlier attempts have found no majority.
+/// If the leader has been silent for this many election timeouts, the cause is reported as an outage. A node first asks
+/// for votes after the leader's lease plus one timeout, so by then its earlier attempts must have found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
@@ -28,7 +28,8 @@ pub(super) fn cause(
         {
             ElectionCause::Outage { leader, silence }
         }
-        // A silence below the election timeout cannot be the cause. A late heartbeat has then reset the measured silence.
+        // Blame the leader's silence only if it has lasted for an election timeout. A shorter value means that a late
+        // heartbeat has reset the measurement.
         (Some((leader, _)), Some(silence))
             if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
         {
@@ -52,7 +53,7 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             silence,
             suspicion,
         } => {
-            // A leader that answers time probes raises no suspicion.
+            // Show the suspicion level φ only from 1 upwards. It stays low if the leader still answers time probes.
             let phi = suspicion
                 .filter(|phi| *phi >= 1.0)
                 .map_or_else(String::new, |phi| format!(", φ {phi:.0}"));
@@ -80,7 +81,8 @@ pub(super) fn silent_for(Elapsed { ran, starved }: Elapsed) -> String {
     format!("silent for {} ms{stalled}", (ran + starved).as_millis())
 }
 
-/// `others` are the names of the other nodes that voted for this one. `voters` counts all nodes that may vote.
+/// Describes a won election. `others` names the other nodes that voted for this node. `voters` counts all nodes that
+/// may vote.
 pub(super) fn leads(term: u64, mut others: Vec<String>, voters: usize) -> String {
     others.sort();
     let won = others.len() + 1;

@@ -6,9 +6,8 @@ use super::StatusBoard;
 use crate::raft::RaftState;
 
 impl StatusBoard {
-    /// Returns the nodes that are in `cluster.yaml` or in the committed membership, but not in both. The node reports
-    /// them, but does not change the membership. While this node copies the log, it sees former memberships and reports
-    /// nothing.
+    /// Returns a warning for each node that is in only one of `cluster.yaml` and the membership. Returns nothing until
+    /// this node is a voter, because it sees outdated memberships while it copies the log.
     pub(crate) fn differences(&self, state: RaftState<'_>) -> Vec<String> {
         let own = self.local.identity.raft_id();
         if state.voters().all(|id| id != own) {

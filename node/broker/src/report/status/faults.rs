@@ -39,7 +39,7 @@ impl StatusBoard {
         }
         let (_, members) = self.voters();
         let mut known = members.iter().map(|(member, _)| member).chain(&self.configured);
-        // The link to a removed member can still be healed.
+        // Refuse an unknown node only when injecting a fault, so that the link to a removed node can still be healed.
         if let Some(to) = &fault.to
             && fault.amount != 0
             && !known.any(|member| member.name == *to)

@@ -10,7 +10,8 @@ use crate::replica::Replica;
 /// Maximum number of topics in `/metrics?topics=all`.
 const ALL_TOPICS: usize = 10_000;
 
-/// Returns the topics that were written last, the latest one first. If those are deleted, others fill the list.
+/// Returns the most recently written topics, newest first. If too few of those still exist, fills the list with other
+/// topics.
 pub(super) fn recent_topics(state: &State) -> Vec<TopicStatus> {
     let others = state.topics.starting_at(Bound::Unbounded).take(ALL_TOPICS);
     let others = others
@@ -19,12 +20,12 @@ pub(super) fn recent_topics(state: &State) -> Vec<TopicStatus> {
     listed(state.topics.latest().chain(others), STATUS_TOPICS)
 }
 
-/// Returns the recent topics and the first ones by name, [`ALL_TOPICS`] at most.
+/// Returns up to [`ALL_TOPICS`] topics. Recently written topics are chosen first, and the rest in order of their names.
 pub(super) fn all_topics(state: &State) -> Vec<TopicStatus> {
     listed(state.topics.latest().chain(state.topics.iter()), ALL_TOPICS)
 }
 
-/// Returns the first `limit` different topics, the one that was written last first.
+/// Takes the first `limit` distinct topics from `candidates`, and sorts them by their last write, newest first.
 fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit: usize) -> Vec<TopicStatus> {
     let mut topics = BTreeMap::new();
     while topics.len() < limit

@@ -1,4 +1,5 @@
-//! Checks the configuration of a consumer and fills in its defaults, with the errors of `nats-server` in their order.
+//! Checks the configuration of a consumer and fills in its defaults. The errors and the order of the checks match
+//! `nats-server`.
 
 use std::time::Duration;
 

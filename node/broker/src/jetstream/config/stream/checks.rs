@@ -1,4 +1,5 @@
-//! Checks the configuration of a stream and fills in its defaults, with the errors of `nats-server` in their order.
+//! Checks the configuration of a stream and fills in its defaults. The errors and the order of the checks match
+//! `nats-server`.
 
 use serde_json::json;
 use wiber_protocol::{import::MAX_SEQUENCE, pattern::Pattern, topic_op::Discard};
@@ -132,7 +133,8 @@ impl StreamConfig {
         )
     }
 
-    /// Markers and schedules replace messages, so they turn on rollups.
+    /// Checks the settings for delete markers and schedules. If either feature is on, enables rollups, because both
+    /// features replace messages.
     fn complete_rollups(&mut self) -> Result<(), ApiError> {
         let (marker_ttl, may_roll_up) = (
             self.subject_delete_marker_ttl,

@@ -51,7 +51,8 @@ pub struct Batch {
     /// The approximate memory use.
     pub(super) bytes: usize,
     pub(super) memory: Option<OwnedSemaphorePermit>,
-    /// For each request: `(index in records, byte range of its reply subject in replies, request)`.
+    /// For each request: `(index of its record, byte range of its reply subject, request)`. The range refers to
+    /// `replies`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
     /// The position and the audit line of each record that purges.
