@@ -3,7 +3,8 @@
 //! Appends are answered in order. Other requests are answered as soon as their results are ready.
 //!
 //! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. Peers may send
-//! such requests after this node's data folder was replaced. Clock probes and requests to join are not checked.
+//! such requests after this node's data folder was replaced. Discovery probes, requests to join and hellos are exempt
+//! from this check.
 
 use std::sync::Arc;
 
