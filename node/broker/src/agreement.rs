@@ -3,8 +3,9 @@
 //! The problem: each machine has its own copy of the file. If the leader used only its own copy, one stale copy would
 //! delete records as soon as its node leads.
 //!
-//! The method: every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the same
-//! [`rule`] to the answers. The leader writes the result to the log, as far as the log's format allows.
+//! The method: every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the
+//! same [`rule`] to the answers. The leader writes the result to the log, leaving out the settings that the log's
+//! format cannot store.
 
 mod differences;
 pub(crate) mod rule;
@@ -54,7 +55,7 @@ pub(crate) struct Agreement {
     heard: Mutex<BTreeMap<RaftId, Heard>>,
     /// The `limits.max_message` that is in force. Every publish reads it.
     max_message_bytes: AtomicU64,
-    /// Whether this node began its cluster with the log of an earlier one.
+    /// Whether this node founded its cluster on the log of an earlier cluster, as after a restore.
     pub(crate) continues_log: bool,
     /// The result of the last comparison.
     pub(crate) comparison: Mutex<Arc<Comparison>>,

@@ -61,7 +61,7 @@ pub use self::{
     start::Start,
 };
 
-/// The pause before the next look for a leader.
+/// The pause between two checks whether the cluster has a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(5);
 
 /// What all ports of a node share. [`Broker::live`] runs it.
@@ -146,7 +146,8 @@ impl Broker {
         }
     }
 
-    /// Makes one attempt for [`Self::current`]. It gets a short time even if `deadline` has passed.
+    /// Makes one attempt for [`Self::current`]. The attempt gets at least a quarter of the read index timeout, even if
+    /// `deadline` has passed.
     async fn try_current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.serving()?;
         if !replica.has_working_leader() {

@@ -1,4 +1,4 @@
-//! Limits the memory of the clients of all ports.
+//! Limits the memory that the clients' input and output take, across all ports.
 
 pub mod input;
 pub mod output;

@@ -211,8 +211,9 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// Refuses all peers if this node is outvoted, and otherwise only peers with a different log. So nodes with the
-    /// same log keep working together in an undecided conflict. The members whose logs fit both sides then decide it.
+    /// Returns the reason not to work with `peer`. An outvoted node refuses all peers. Any other node refuses only the
+    /// peers with a different log. So nodes with the same log keep working together in an undecided conflict. The
+    /// conflict is then decided by the members whose logs fit both sides.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()

@@ -8,7 +8,7 @@ use crate::{
     write::PublishResult,
 };
 
-/// Why a node cannot answer a request now. Another node may.
+/// Why a node cannot answer a request now. Another node may be able to answer it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     #[error("this node has not loaded its log yet, or is not in a cluster")]

@@ -181,7 +181,8 @@ impl Replica {
         *self.caught_up.borrow()
     }
 
-    /// Returns the cluster's id and its members by name, at the addresses that this node knows for them.
+    /// Returns the cluster's id and its members, sorted by name. Each member has the latest address that this node
+    /// knows.
     pub(crate) fn nodes(&self) -> Option<NodesLine> {
         let members: Vec<_> = self
             .raft

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use wiber_protocol::config::NetworkKind;
 
-/// The times of a node that depend on the distance to the other nodes.
+/// The timeouts and intervals that depend on the network's latency.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Timings {
     pub network: NetworkKind,

@@ -124,7 +124,7 @@ impl State {
                 let outcome = match &decided {
                     Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
-                    // The first record of a finish acknowledges its job.
+                    // The first record of a finish is the job's acknowledgement, so apply it like a single record.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }

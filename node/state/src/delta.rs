@@ -7,7 +7,8 @@
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! The parts in brackets need log format 5, 4 and 3. Their first byte stands where the flag of `expired` would be.
+//! The three optional parts of `delta` need log format 5, 4 and 3 respectively. Each begins with a tag byte above 1, so
+//! a decoder can tell it from the flag (0 or 1) that begins `expired`.
 
 use std::{
     cmp::Reverse,

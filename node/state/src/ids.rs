@@ -1,5 +1,6 @@
-//! The message ids that the cluster remembers, so that a retry is stored only once: the dedup window (`window.rs`), what
-//! it has forgotten (`forgotten.rs`), and the ids of streams with a longer window (`long.rs`).
+//! Remembers message ids, so that a retried message is stored only once. `window.rs` has the dedup window of recent
+//! ids. `forgotten.rs` summarizes the ids that have left the window. `long.rs` has the ids of streams with a longer
+//! window.
 
 mod forgotten;
 mod long;

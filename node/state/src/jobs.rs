@@ -1,9 +1,10 @@
 //! Stores a card for each job of a queue, from log format 5 on. Each queue has a *register*, which `number` identifies
 //! in this module. A *slot* is the position of a card in its register.
 //!
-//! The delivery engine knows a job only by its offset, and forgets it at its end. Users ask by id, and long after the end. So each
-//! job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its end. The large texts stay in the log. The data is
-//! the job's message, and results and errors are *notes* in a hidden topic, so cleaning, backups and erasing need nothing new.
+//! The delivery engine knows a job only by its offset, and forgets the job when it ends. But users look jobs up by id,
+//! even long after the end. So each job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its
+//! end. The large texts stay in the log. The data is the job's message, and results and errors are *notes* in a hidden
+//! topic. So cleaning, backups and erasing handle them like any other records.
 //!
 //! This module only stores and finds the cards. `apply/jobs.rs` has the rules for changing them, and `read/jobs.rs` the
 //! queries.
@@ -297,7 +298,7 @@ impl Jobs {
         if let Some(link) = card.parent {
             self.joins.note_end(link, card.state());
         }
-        // A dead job keeps its children, because it can be retried.
+        // Skip the job's own joins if it is dead. A dead job keeps its children, because it can be retried.
         for id in card
             .steps
             .iter()

@@ -272,8 +272,8 @@ impl State {
             self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // Schedule a review of the consumers of each topic that has lost records. A checkpoint saves the reviews,
-            // but not the list of losses.
+            // Schedule a review of the consumers of each topic that has lost records. Unlike the list of losses, a
+            // scheduled review is saved in checkpoints, and so survives a restart.
             for (name, offsets) in self.topics.take_losses() {
                 self.follow_deleted_jobs(&name, &offsets);
                 self.streams.reviews.insert(name, 0);

@@ -42,7 +42,7 @@ impl Format {
         self.number >= number
     }
 
-    /// Sets the limits, and enters the format `number` unless the log has a later one.
+    /// Sets the limits, and raises the log format to `number`. Never lowers the format.
     pub(crate) fn raise(&mut self, number: u32, limits: ClusterLimits) {
         (self.number, self.limits) = (self.number.max(number), limits);
     }

@@ -2,7 +2,8 @@
 //! not to all files.
 //!
 //! A checkpoint is written whole, and so is a consumer that has changed. Both can be megabytes that differ from the
-//! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it has patches for them.
+//! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it stores the checkpoint
+//! and the consumers as patches against their previous versions.
 //!
 //! ```text
 //! checkpoint = cut · cut_entry · patch      for the checkpoint without these two, which a snapshot changes
@@ -179,7 +180,7 @@ impl SavedState {
     /// Adds the changes of the next segment. After an error, the caller must discard `self`.
     pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
         self.checkpoint = changes.checkpoint;
-        // The log may have been cut again after the segment was saved. The snapshot then has the newer cut.
+        // Keep the newer cut. The snapshot's cut is newer if the log was cut again after this segment was saved.
         if changes.cut.0 >= self.cut.0 {
             self.cut = changes.cut;
         }

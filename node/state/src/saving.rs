@@ -54,7 +54,8 @@ impl State {
         let format = checkpoint
             .format
             .map_or_else(Format::default, |(number, limits)| Format { number, limits });
-        // Only a checkpoint in format 2 has consumers.
+        // Log format 2 saves the consumers in the checkpoint instead of the deltas. In other formats, this list is
+        // empty.
         sum.consumers.replay(checkpoint.consumers);
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
@@ -121,7 +122,7 @@ impl State {
     pub fn is_segment_full(&self) -> bool {
         let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
         let changes = if self.format.at_least(3) {
-            // Each part is weighted by the time that sealing needs for one of its changes.
+            // Weight each kind of change by the time that it takes to save.
             topics * 4
                 + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
                 + self.ids.sealing_cost()

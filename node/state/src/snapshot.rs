@@ -1,8 +1,10 @@
 //! A snapshot replaces the deleted start of the log. A node reads its own snapshot when it restarts. A follower that
 //! needs deleted entries gets the leader's snapshot, and then the remaining log entries.
 //!
-//! A snapshot contains the state after the last deleted entry, but no records. In log format 2, that state still lists
-//! the records that were live then, because later decisions depend on them. Their copies follow in the log.
+//! A snapshot contains the state after the last deleted entry. From log format 2 on, that state includes the index of
+//! the records that were live then, because later decisions depend on it. The contents of records are never in a
+//! snapshot. Before the leader deletes the start of the log, its cleaning task copies the live records to later
+//! entries.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};

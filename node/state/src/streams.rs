@@ -24,7 +24,7 @@ pub use self::{
 };
 use crate::{Consumers, Invariant, Kind, Topics, invariant::Checked};
 
-// These limits must be the same on every node.
+// Maximum number of streams. This limit and the next must be the same on every node.
 pub(crate) const MAX_STREAMS: usize = 4_096;
 /// Maximum number of subjects in the definitions of all streams.
 pub const MAX_STREAM_SUBJECTS: usize = 10_000;

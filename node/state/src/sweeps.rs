@@ -1,8 +1,8 @@
 //! Sweeps: deletions that are too large for one log entry. They need log format 3.
 //!
-//! A request does as much as its entry allows. The rest waits here, and each later batch does a part of it, so other
-//! clients go on in between. The leader appends empty batches while a sweep is left. The port answers the request when
-//! its node has applied the end of the sweep.
+//! A request deletes as much as the work budget of its entry allows. The remaining work is queued here, and each later
+//! batch does a part of it, so other clients are served in between. The leader appends empty batches while a sweep is
+//! left. The port answers the request when its node has applied the end of the sweep.
 
 mod form;
 

@@ -141,8 +141,8 @@ impl Topic {
         self.rare.as_ref().map_or(0, |rare| rare.generation)
     }
 
-    /// Returns a number that separates this topic's message ids from those of deleted topics of the same name, even
-    /// forgotten ones. It is 0 in log format 1.
+    /// Returns the scope of this topic's message ids in the dedup window. It differs from the scope of every deleted
+    /// topic with the same name, even if the state has forgotten that topic. The scope is 0 in log format 1.
     pub(super) fn id_scope(&self) -> u64 {
         self.created_index.rotate_left(24) ^ self.generation()
     }

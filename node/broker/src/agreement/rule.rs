@@ -1,8 +1,8 @@
 //! Decides the cluster's retention and limits from the voters' files.
 //!
-//! - **Retention keeps what the file of any voter keeps,** because a deletion cannot be undone. So the first file that keeps
-//!   more takes effect at once. Keeping less than before also needs the answers of a majority: a stale file is then never
-//!   the only one that is known.
+//! - **The longest retention in any voter's file applies,** because a deletion cannot be undone. So a single file can
+//!   lengthen the retention at once. Shortening it also needs answers from a majority, so that one stale file cannot
+//!   decide alone.
 //! - **A limit changes when the files of a majority have the same new value.**
 
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl Poll<'_> {
         self.sets.iter().flatten().filter_map(Voice::file)
     }
 
-    /// Returns the value that a majority has, or else `before`.
+    /// Returns the value of a limit on which the files of a majority agree. Without such a majority, returns `before`.
     fn limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
             self.is_majority(|voice| match voice {

@@ -1,4 +1,5 @@
-//! The members of consumer groups that this node serves, and the changes that it still has to commit for them.
+//! Tracks the members of consumer groups that are connected to this node. Also queues their changes, such as nacks and
+//! leaves, until the node has committed them.
 
 use std::{
     collections::{BTreeMap, VecDeque},

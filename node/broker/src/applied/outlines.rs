@@ -1,6 +1,6 @@
-//! Caches the log entries of which a reader has used only a part, because the next key or job is often in the same entry. The
-//! positions of an entry's records take less memory, so they stay cached longer. An entry with many topics is cached for the
-//! readers of its other topics.
+//! Caches the log entries that a reader has only partly used, because the next key or job is often in the same entry.
+//! The positions of an entry's records take less memory, so they stay cached longer. An entry with many topics is
+//! cached for the readers of its other topics.
 //!
 //! So workers that take a backlog job by job read each entry and each chunk from the disk once.
 

@@ -10,7 +10,7 @@ pub(crate) struct Backlog {
     pub revision: u64,
     /// The offset at which the consumer continues its search for records.
     pub next: u64,
-    /// The offset of the first record, or the end of the topic.
+    /// The offset of the first undelivered record, or the end of the topic if there is no such record.
     pub first: u64,
     pub count: u64,
     /// The topic's `(high watermark, number of records)` when the backlog was counted.
@@ -27,7 +27,8 @@ pub(crate) struct Row {
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
     pub rows: Vec<Row>,
-    /// The lines of `rows`, sorted from the largest lag down. With `has_all_groups`, it also covers all other groups.
+    /// The `line` of each of the `rows`, largest lag first. If `has_all_groups` is set, the list also covers the groups
+    /// without a filter.
     pub most_lagging: Vec<GroupLine>,
     pub has_all_groups: bool,
 }

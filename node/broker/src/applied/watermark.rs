@@ -21,7 +21,7 @@ const FIRST_SWEEP: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Watermarks {
     applied: watch::Sender<u64>,
-    /// See [`Self::background_work`]. Has the last revisions of the streams and their consumers.
+    /// The sender for [`Self::background_work`]. Its value is the last seen `[streams_revision, consumers_revision]`.
     background_work: watch::Sender<Option<[u64; 2]>>,
     topics: Mutex<Watched>,
     patterns: Arc<Mutex<Patterns>>,

@@ -71,7 +71,8 @@ impl Broker {
         })
     }
 
-    /// Opens a side connection to a member. Returns `None` unless the member is reachable and knows such connections.
+    /// Opens a side connection to a member. Returns `None` unless the member is reachable and its version supports side
+    /// connections.
     pub(crate) async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
         let connected = self.links.get(member).and_then(|link| link.connected());
         let connected =

@@ -1,4 +1,4 @@
-//! Takes the records of every port to the leader, and their result back.
+//! Sends the records from all ports to the leader, and returns the results.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ pub(crate) struct Write {
     pub is_patient: bool,
 }
 
-/// To which leader records go.
+/// Which leader may receive the records, and how long they wait for such a leader.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
     /// The leader that this node knows now, without waiting. This is for clients that try another node after a refusal.
@@ -67,7 +67,7 @@ struct Deletions {
 }
 
 impl Broker {
-    /// Queues records for the leader. The records of calls that follow each other keep their order.
+    /// Queues records for the leader. Records from consecutive calls keep their order.
     pub(crate) async fn submit(&self, write: Write, route: Route) -> Pending {
         let (mut submission, result) = Submission::new(0, write.records);
         (submission.memory, submission.is_followed) = (write.memory, write.is_followed);
@@ -92,7 +92,7 @@ impl Broker {
         }
     }
 
-    /// Submits records that take nothing from the budget, and waits for their result.
+    /// Submits records without charging them to the clients' memory budget, and waits for their result.
     pub(crate) async fn commit(&self, records: Vec<Record>, route: Route) -> PublishResult {
         let write = Write {
             records,

@@ -170,7 +170,7 @@ impl Lamport {
         self.shared.behind.load(Relaxed)
     }
 
-    /// Writes the ceiling again if its file is damaged, and then returns the file's path. Blocks.
+    /// Rewrites the ceiling's file if it is damaged. Returns the file's path if it was repaired. Blocks.
     pub(crate) fn scrub(&self) -> io::Result<Option<PathBuf>> {
         let shared = &self.shared;
         let mut has_reserved_space = shared.has_reserved_space.lock();

@@ -30,9 +30,9 @@ struct Beat {
 /// A moment from which time is measured, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    /// By the monotonic clock.
+    /// The moment by the monotonic clock.
     pub at_us: u64,
-    /// By [`RunningTime`].
+    /// The moment by [`RunningTime`].
     ran_us: u64,
 }
 

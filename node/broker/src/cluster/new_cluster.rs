@@ -206,7 +206,8 @@ fn answering_members(
     own: &NodeSpec,
     config: &ClusterConfig,
 ) -> anyhow::Result<Answering> {
-    // The nodes of a copied cluster have new addresses. They must not take the original nodes for their own.
+    // If this node has a new address, it may belong to a copy of the cluster. It must then not mistake the nodes at the
+    // stored addresses for its peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member(own));
     let others = membership
         .members
@@ -230,7 +231,7 @@ fn answering_members(
     Ok(answering.collect())
 }
 
-/// Returns an error if this node and the members that answer are a majority, because then nothing is lost.
+/// Fails if this node and the answering members form a majority, because the old cluster then needs no replacement.
 fn refuse_majority(
     membership: &Membership,
     identity: &Identity,

@@ -144,7 +144,7 @@ pub(crate) async fn run(
             // leadership around for ever.
             if is_due && (blocks_cluster || !has_handed_over) {
                 (has_handed_over, has_tried) = (true, true);
-                // After a timeout, this node still leads.
+                // Ignore a timeout. It only means that this node remains the leader.
                 drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
                 continue;
             }
@@ -166,7 +166,8 @@ async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> 
         failures.extend(fill(replica, repairs, gap).await.err());
     }
     if gaps.is_empty() {
-        // A read can fail again for a reason that a scan does not find, such as a lack of file descriptors.
+        // Pause, because reads can keep failing although the scan finds no damage, for example without free file
+        // descriptors.
         sleep(FIRST_PAUSE).await;
     }
     let has_failed = failures.len() == gaps.len();
@@ -208,7 +209,8 @@ async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unr
     }
 }
 
-/// See [`Unrepaired::blocks_cluster`]. All other members except `silent` have answered that they lack the entries.
+/// Returns whether this leader's `gap` blocks all commits, although the other voters could elect a leader without it.
+/// `silent` names the members that did not answer. All others have answered that they lack the entries.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

@@ -38,7 +38,7 @@ pub(super) struct Holding {
     pub longest: Duration,
 }
 
-/// What the task remembers from one look to the next.
+/// What the task remembers from one check to the next.
 #[derive(Default)]
 struct Seen {
     /// For each delivery, when it was first seen and last extended.
@@ -142,7 +142,8 @@ impl Holding {
                 .map(|grant| reader.answer(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // Before log format 5, a drain is final.
+        // A drained member can get jobs again only from log format 5 on, and only if its client has not asked for the
+        // drain.
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained

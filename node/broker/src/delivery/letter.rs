@@ -90,12 +90,13 @@ fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
     })
 }
 
-/// Gives a dead letter all that [`restored`] needs to return exactly the original. That needs log format 4.
+/// Adds the data to a dead letter from which [`restored`] can rebuild the exact original. That needs log format 4.
 ///
 /// ```text
 /// original = lamport: varint · term: varint · log_index: varint · has_headers: flag · batch: bytes
 /// ```
-/// The batch has the original without what the letter has: the body, the block of NATS headers, and usually the headers.
+/// `batch` is the original record, minus the parts that the letter already contains: the body, the block of NATS
+/// headers, and usually the headers.
 pub(super) fn keep_original(letter: &mut Record, original: &Committed) {
     let mut rest = Record {
         body: Bytes::new(),

@@ -74,7 +74,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
                 summary.most_lagging.sort_by_key(|line| Reverse(line.lag));
                 summary.most_lagging.truncate(MAX_IN_STATUS);
             }
-            // The time of other tasks must not lengthen the pause below.
+            // Leave the yield out of the measured time, so that other tasks' work does not lengthen the pause below.
             let yielded = Instant::now();
             yield_now().await;
             began += yielded.elapsed();

@@ -163,7 +163,7 @@ impl Waits {
         }
     }
 
-    /// Returns when [`Self::take_ended`] may have something.
+    /// Waits until [`Self::take_ended`] may have a result.
     pub(crate) async fn changed(&self) {
         self.listener.woken().await;
     }

@@ -1,10 +1,10 @@
-//! Removes the members that no connection serves, so that their records go to others.
+//! Removes the group members that have no working connection, so that their records go to other members.
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
-//! - On a full disk, only the workers of queues can answer, and only while the reserve has room. The leader removes any other
-//!   holder just before its deadline, and returns the attempts. Before log format 4, it removes a member that has timed out,
-//!   before it spends more attempts.
-//! - Each node removes its own members without a connection. These are from before its restart.
+//! - On a full disk, only the workers of queues can answer, and only while the reserve has room. The leader removes any
+//!   other holder just before its deadline, and refunds that holder's attempts. Before log format 4, the leader instead
+//!   removes a member after a timeout, so that the member uses up no further attempts.
+//! - Each node removes the members that are left over from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

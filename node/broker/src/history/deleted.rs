@@ -56,7 +56,8 @@ impl DeletedEntries {
         })
     }
 
-    /// Returns what is known about the deleted entry at `index`. Without a hash, `from` is [`NO_HASH`].
+    /// Returns what is known about the deleted entry at `index`. If the entry's hash is unknown, the mark's field
+    /// `from` is [`NO_HASH`].
     pub(super) fn mark(&self, index: u64) -> Option<Mark> {
         self.marks.lock().get(index)
     }
@@ -123,7 +124,7 @@ impl Marks {
         let runs = log.terms(self.end_index, last + 1);
         let ends = runs.iter().skip(1).map(|(start, _)| *start).chain([last + 1]);
         for ((start, term), end) in runs.iter().copied().zip(ends) {
-            // The first entries of this term may have been deleted earlier.
+            // Look for the term's start among the saved marks, because its first entries may have been deleted earlier.
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {

@@ -79,7 +79,7 @@ impl IndexWriter {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
                 }
-                // A cut moves to the front of the queue and frees disk space, so it ends the pause.
+                // End the pause early if a cut arrives at the front of the queue, because a cut frees disk space.
                 let has_new_cut = async {
                     while matches!(job, Job::Cut { .. })
                         || !matches!(self.state.read().index.jobs().1, Some(Job::Cut { .. }))

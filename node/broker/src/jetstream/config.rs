@@ -118,7 +118,7 @@ fn take_unknown(unknown: &mut Map<String, Value>) -> Vec<String> {
         .collect()
 }
 
-/// Fails if a `pedantic` client has left something for the server to correct.
+/// Fails if `is_corrected` is set. A `pedantic` client wants an error where the server would otherwise correct a value.
 fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
     require_with(!is_corrected, (400, 10157), format_args!("pedantic mode: {text}"))
 }
@@ -157,7 +157,7 @@ fn is_name(name: &str) -> bool {
     check_topic(name).is_ok() && !name.contains(['.', '*', '>', '/', '\\'])
 }
 
-/// Returns a limit, unless it is 0 or negative.
+/// Converts a limit from a configuration. 0 and negative values mean no limit, and give `None`.
 fn limit(value: i64) -> Option<u64> {
     u64::try_from(value).ok().filter(|limit| *limit > 0)
 }

@@ -96,7 +96,7 @@ pub fn require_with(
     }
 }
 
-/// Fails with the error of these numbers and this text unless `condition` holds.
+/// Fails unless `condition` holds. The error has the given `code`, `err_code` and `text`.
 pub fn require(condition: bool, (code, err_code): (u16, u16), text: &'static str) -> Result<(), ApiError> {
     condition.then_some(()).ok_or(fixed(code, err_code, text))
 }

@@ -182,7 +182,8 @@ fn render(headers: &[(String, String)], room: usize) -> Vec<u8> {
         for part in ["\r\n", key, ": "] {
             block.extend_from_slice(part.as_bytes());
         }
-        // A value from Wiber's own clients may contain a line break, which would begin another header.
+        // Replace line breaks with spaces. Wiber's own clients may put them into a value, where they would begin
+        // another header.
         block.extend(
             value
                 .bytes()

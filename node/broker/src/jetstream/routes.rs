@@ -12,7 +12,7 @@ use crate::replica::Replica;
 /// The streams by subject and by name.
 #[derive(Default)]
 pub(crate) struct Routes {
-    /// The [`Streams::streams_revision`] that the routes show.
+    /// The value of [`Streams::streams_revision`] when the routes were built.
     pub revision: u64,
     by_subject: PatternMap<Option<Arc<Target>>>,
     /// Each stream with its revision.

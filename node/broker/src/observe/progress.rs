@@ -19,7 +19,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Attempts, Signs};
 
-/// A group may fail or stand still for this long, as in a short outage of its database or a deployment.
+/// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
+/// of the workers' database.
 const PATIENCE_MS: u64 = 30_000;
 /// A job may wait or run for this long before its group counts as behind or hung.
 const LONG_MS: u64 = 60_000;
@@ -42,7 +43,7 @@ const UNRELIABLE_JOBS: f64 = 5.0;
 const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
 
-/// What a round knows of a group.
+/// One sample of a group's state.
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {

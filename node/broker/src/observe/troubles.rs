@@ -25,7 +25,7 @@ const AFTER_LOSS: Duration = Duration::from_hours(24);
 /// The threshold of the alert `WiberGroupLag`.
 const HIGH_LAG: u64 = 10_000;
 
-/// Why a group may need a person.
+/// Why a group may need an operator's attention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
     /// The group has given up on a record lately. The trouble's start is the time of the last dead letter.
@@ -87,7 +87,7 @@ pub struct Findings {
     progress: Option<BTreeMap<(String, String), Progress>>,
     /// Up to [`MAX_REPORTED_GROUPS`] groups of `progress`: first those with the worst harms, then the busiest.
     pub busiest: Vec<GroupSummary>,
-    /// Whether time alone can change the findings.
+    /// Whether the findings can change without a new log entry, because some group has open jobs or recent attempts.
     pub(crate) is_moving: bool,
 }
 

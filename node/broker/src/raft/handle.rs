@@ -251,8 +251,8 @@ impl Raft {
         if snapshot != Some(at.index) {
             return Ok(());
         }
-        // Ask for one entry more, because the engine ignores a repeated index. It clamps the index to the end of its
-        // snapshot.
+        // Ask for one entry more, because the engine ignores a repeated index. This is safe, because the engine clamps
+        // the index to the end of its snapshot.
         let purged = self.0.trigger().purge_log(at.index + 1).await;
         purged.map_err(EngineError::new)
     }

@@ -69,13 +69,14 @@ struct Shared {
     committed: RwLock<Option<LogId>>,
     /// The sizes of the newest entries, at most [`TAIL_ENTRIES`]. The dashboard uses them to draw the end of the log.
     tail: RwLock<VecDeque<EntryMark>>,
-    /// The memberships that this node has appended as the leader and not applied. The engine answers their proposers
-    /// with the content of the entry.
+    /// The memberships that this node has appended as the leader and not applied. They are kept because the engine
+    /// needs an entry's content to answer the proposer.
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
     /// Chunks from this log index on copy entries of this node's own log, so a later cut frees the originals. Earlier
-    /// chunks copy entries from before the snapshot. This log does not have those, so no cut offsets the chunks' space.
+    /// chunks copy entries from before the snapshot. This log does not have those originals, so no cut makes up for the
+    /// space of the earlier chunks.
     own_copies_from: RwLock<u64>,
 }
 

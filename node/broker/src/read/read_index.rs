@@ -73,8 +73,8 @@ impl Replica {
     }
 
     /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members. If no
-    /// majority answers in time, falls back to the newest commit that another member reports, unless this node has
-    /// applied it.
+    /// majority answers in time, falls back to the newest commit that another member reports. Returns `None` if no
+    /// member reports a commit that this node has yet to apply.
     pub(crate) async fn start_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {

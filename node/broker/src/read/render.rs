@@ -13,7 +13,8 @@ use wiber_state::Committed;
 use super::{cursor::Page, fetch::FetchError};
 
 /// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
-/// first. A thousand subscribers are several hundred entries apart on a busy node.
+/// first. The cache is this large because, on a busy node, the positions of a thousand subscribers can span several
+/// hundred entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
 /// Cached lines are dropped when they are this many entries behind the lines being added. Otherwise, on a node with few
@@ -102,7 +103,7 @@ struct CachedLines {
 }
 
 impl Renderer {
-    /// Returns a renderer for each form. They share one cache.
+    /// Creates one renderer for each wire format in `forms`. The renderers share one cache.
     pub fn all<const N: usize>(forms: [WriteRecord; N]) -> [Self; N] {
         let cache = Arc::default();
         std::array::from_fn(|form| Self {

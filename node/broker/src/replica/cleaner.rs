@@ -1,4 +1,4 @@
-//! The state of cleaning that is not in the log.
+//! The state of cleaning that a node keeps only in memory.
 
 use std::sync::atomic::AtomicU64;
 

@@ -1,11 +1,11 @@
-//! What the watch for a hanging disk tells the rest of the node.
+//! The findings of the task that detects a hanging disk (`cluster/hung_disk.rs`), shared with the rest of the node.
 
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
-/// What the node knows about its disk, beyond [`crate::replica::OutOfService::disk_hangs`].
+/// How long the disk has stalled, and whether the node has silenced its Raft engine because of the stall.
 pub(crate) struct DiskState {
     /// For how long the log has waited for a flush.
     pub(crate) stalled_ms: AtomicU64,
@@ -23,7 +23,8 @@ impl DiskState {
         self.stalled_ms.load(Relaxed)
     }
 
-    /// Returns whether this node has given up any leadership, whatever the engine believes.
+    /// Returns whether the Raft engine's messages are held back. The node then does not act as the leader, even if the
+    /// engine still has that role.
     pub(crate) fn is_muted(&self) -> bool {
         self.is_muted.load(Relaxed)
     }

@@ -33,7 +33,7 @@ pub(crate) enum LeaderLoss {
     Silent { suspicion: f64 },
 }
 
-/// A voter that does not lead. Only the leader knows its silence and its lag; elsewhere both are 0.
+/// A voter that does not lead. Only the leader can measure `silent` and `lag`. On other nodes, both fields are 0.
 pub struct Follower {
     pub name: String,
     pub is_reached: bool,

@@ -1,5 +1,5 @@
-//! Warns if the setting `network` in `cluster.yaml` does not fit: the disk or other nodes are too slow for its timeouts, or
-//! other nodes have another value.
+//! Warns about the setting `network` in `cluster.yaml`, which selects the timeouts. There are two causes: the disk or
+//! other nodes are too slow for these timeouts, or other nodes have a different setting.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -35,8 +35,9 @@ pub(crate) struct Addresses {
     hinted: Mutex<Option<Member>>,
     /// The addresses announced by nodes that are not known to be members yet.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
-    /// Whether this node runs at the address that the membership has for it. If not, it may be part of a copied cluster, and
-    /// must not connect to the original. So this is false until [`Self::check_own`] has compared the addresses.
+    /// Whether this node runs at the address that the membership has for it. If not, it may be part of a copied
+    /// cluster, and must not connect to the original. To be safe, the flag is false until [`Self::check_own`] has
+    /// compared the addresses.
     is_at_home: AtomicBool,
     /// Whether the addresses in `waiting` are tried, too.
     tries_noted: AtomicBool,

@@ -80,8 +80,9 @@ impl Links {
         })
     }
 
-    /// Closes the unused links to all nodes whose names `is_needed` rejects. A link in use stays, so that there are never
-    /// two links to one node: the logs are compared on one of them, and the engine would wait for the other.
+    /// Closes the unused links to all nodes whose names `is_needed` rejects. A link in use stays, so that there are
+    /// never two links to one node. With two links, the logs would be compared on one link, while the engine waits for
+    /// a comparison on the other.
     pub(crate) fn keep(&self, is_needed: impl Fn(&str) -> bool) {
         let mut links = self.by_name.lock();
         links.retain(|name, link| is_needed(name) || link.is_shared());

@@ -107,7 +107,7 @@ impl SharedIdentity {
         Ok(())
     }
 
-    /// Writes the file again if it is damaged, and then returns its path. Blocks.
+    /// Rewrites the identity file if it is damaged. Returns the file's path if it was repaired. Blocks.
     pub(crate) fn scrub(&self) -> std::io::Result<Option<PathBuf>> {
         let was_damaged = self.0.stored.lock().scrub(&self.0.path, &*self.0.files)?;
         Ok(was_damaged.then(|| self.0.path.clone()))

@@ -31,7 +31,7 @@ pub struct Membership(Side);
 
 enum Side {
     Member(delivery::Membership),
-    /// The log has a format before 3.
+    /// A membership that the leader's coordinator manages. Used before log format 3.
     Coordinated(delivery::compat::Membership),
 }
 

@@ -1,4 +1,4 @@
-//! Lists topics, groups, delayed messages and nodes, without what the user may not see.
+//! Lists topics, groups, delayed messages and nodes. Each list contains only the items that the user may see.
 
 use wiber_protocol::{
     address::host_and_port,

@@ -1,4 +1,5 @@
-//! What a user with the right `monitor` sees of a node: names, ids, counts and addresses, but nothing of a message.
+//! The reports for a user with the right `monitor`. That right reveals names, ids, counts and addresses, but not the
+//! contents of messages.
 
 use std::{io, sync::Arc};
 

@@ -107,7 +107,8 @@ impl Streams {
         self.as_of > arrival
     }
 
-    /// Lists the streams that the user may see. With `subjects`, lists only those that store some of them.
+    /// Lists the streams that the user may see. If `subjects` is given, lists only the streams whose subjects overlap
+    /// with that pattern.
     pub fn names(&self, subjects: Option<&Pattern>) -> Vec<Arc<str>> {
         let state = self.replica.state();
         let listed = state.streams.iter().filter(|(name, stream)| {
@@ -157,7 +158,7 @@ impl Stream<'_> {
         self.session.rights.check_topic(right, self.name)
     }
 
-    /// Fails unless the user has the right for the stream, and is not limited to other subjects of it.
+    /// Checks that the user has the right `used.right`, both for the stream and for the subjects in `used`.
     fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), Forbidden> {
         self.require(used.right)?;
         self.session

@@ -34,8 +34,9 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. Each chunk delays a few
-/// publishes. The pause keeps their share far below 1%, so that cleaning does not affect the p99 latency.
+/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. Each chunk delays a
+/// few publishes. The pause keeps the share of delayed publishes far below 1%, so that cleaning does not affect the p99
+/// latency.
 const PAUSE_PER_WORK: u32 = 256;
 /// The urgency during an erasure or on a nearly full disk. It makes the pause as long as the work.
 const HIGH_URGENCY: u64 = 4;

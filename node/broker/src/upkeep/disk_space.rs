@@ -141,13 +141,14 @@ impl DiskSpace {
         room_bytes < 64 * self.log.reserve_bytes()
     }
 
-    /// Returns the size at which a file of the log shall end. `None` if every member has plenty of room.
+    /// Returns the size at which to end a log file and start the next. Returns `None` if every member has plenty of
+    /// room.
     fn step_bytes(&self) -> Option<u64> {
         let (own, others) = (self.report(), self.of_members.lock());
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
         let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
         let capacity_bytes = scarce.map(|report| report.capacity_bytes).min()?;
-        // A member that is far too small must not divide a large log into countless files.
+        // Use at least 1/256 of the log, so that one member's tiny disk cannot split a large log into countless files.
         let step = (capacity_bytes / 32).max(own.log_bytes / 256);
         Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
     }

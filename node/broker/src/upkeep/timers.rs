@@ -175,7 +175,7 @@ fn has_jobs(state: &State) -> bool {
     state.topics.totals().open_jobs > 0 && !mutant::is_broken(Mutant::FullDiskStopsClock)
 }
 
-/// Returns whether the groups get their ticks although the disk is full.
+/// Returns whether queues have open jobs, and the reserve has room to work on them. Ticks then continue on a full disk.
 fn works_off_queues(replica: &Replica) -> bool {
     replica.disk_space.budget(Purpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
 }
@@ -199,14 +199,14 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         .in_order((Due::ClockMs(0), Origin::default()))
         .next()
     {
-        // A tick does not help a record that is due and waits for room.
+        // On a full disk, do not tick for a record that is already due. It waits for disk space, not for the clock.
         Some((Due::ClockMs(ms), ..)) if is_full => purpose::of_releases(&state)
             .and(Some(ms))
             .filter(|ms| *ms > state.clock_ms),
         Some((Due::ClockMs(ms), ..)) => Some(ms),
         _ => None,
     };
-    // A node that restarts knows the time only from the log, so a retry needs ticks, too.
+    // Also tick while a retry is scheduled, because a restarted node knows only the time that is in the log.
     let of_groups = [
         state.consumers.wake_ms(),
         state.consumers.retry_ms(state.clock_ms),

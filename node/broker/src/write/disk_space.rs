@@ -55,8 +55,8 @@ pub(crate) enum Purpose {
     Expiry,
     Copies,
     TopicChange,
-    /// Entries that a follower accepts with the leader's permission to spend the reserve. The space left after this
-    /// purpose is for elections and cuts.
+    /// Entries that a follower accepts with the leader's permission to spend the reserve. These entries must still
+    /// leave space for elections and cuts.
     Replication,
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct DiskSpace {
     of_majority: Mutex<u64>,
     /// While this node leads, the last answers of the other members.
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
-    /// The first index and the size of the log's newest file when this node last tried to end it.
+    /// `(first index, size)` of the newest log file at the time of this node's last attempt to start a new file.
     pub(crate) sealed_at: Mutex<(u64, u64)>,
     /// The leader that has allowed this node to spend its reserve, and when the permission expires.
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,

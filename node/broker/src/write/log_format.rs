@@ -2,8 +2,8 @@
 //!
 //! Older versions cannot read a newer format, and there is no way back. So a cluster that has stored something switches
 //! only on request or when a batch has a use for the format ([`Demand`]). A batch gets the oldest format that serves
-//! it. The log never switches before every member has said that it accepts the format: a member's version and its pin
-//! ([`PIN_VARIABLE`]) both count.
+//! it. The log never switches before every member has said that it accepts the format: the member's version must
+//! support the format, and its pin ([`PIN_VARIABLE`]) must allow it.
 
 mod demand;
 mod limits;
@@ -94,15 +94,15 @@ impl LogFormat {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
 
-    /// Returns whether the log has stored nothing yet, and is not in the format of new clusters. After a start, a log with
-    /// records also looks new until [`Self::has_applied`].
+    /// Returns whether the log is empty and has yet to switch to the format of new clusters. After a restart, a log
+    /// with records can also look new until [`Self::has_applied`] is true.
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
     }
 
-    /// Returns the format in which a new log begins: the newest one that all members accept. With a member that reads no
-    /// format after 2, it is 1.
+    /// Returns the format in which a new log begins: the newest one that all members accept. The exception is a member
+    /// whose version is too old for format 3: the log then begins in format 1.
     fn founding_format(&self) -> u32 {
         let mut format = self.first;
         while let Some(obstacle) = self.obstacle(format).filter(|_| format > 1) {

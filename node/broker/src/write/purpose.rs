@@ -113,8 +113,9 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
     }
 }
 
-/// Returns the purpose of delivering delayed messages. The copy replaces its original, so the topic does not matter. Before log
-/// format 4, cleaning could reach the original only by copying the whole log.
+/// Returns the purpose of delivering delayed messages. In any topic, a delivery may use the reserve, because the
+/// delivered copy replaces its original. Returns `None` before log format 4, where cleaning could free the original
+/// only by copying the whole log.
 pub(crate) fn of_releases(state: &State) -> Option<Purpose> {
     (state.log_format() >= 4).then_some(Storing)
 }

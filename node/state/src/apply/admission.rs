@@ -182,7 +182,8 @@ impl State {
                 PublishOutcome::Conflict
             });
         }
-        // The id belongs to a cancelled message. `Duplicate` would report success for a message that is never delivered.
+        // Refuse the id of a cancelled delayed message with `Conflict`. `Duplicate` would report success for a message
+        // that is never delivered.
         if record.extras().delay.is_some() && self.is_cancelled(&record.topic, &record.id) {
             return Some(PublishOutcome::Conflict);
         }

@@ -41,7 +41,7 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return refusal;
         }
-        // The topic's deletion is still running, and would also delete a new schedule.
+        // Refuse while the topic is being deleted, because the deletion would also remove a new schedule.
         if self.sweeps.is_deleting(&record.topic) {
             return PublishOutcome::TopicBusy;
         }

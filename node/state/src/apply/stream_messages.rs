@@ -36,7 +36,8 @@ impl State {
             return Some(PublishOutcome::NoSuchTopic);
         };
         let rules = &stream.definition;
-        // Unlike Wiber's own clients, NATS clients may repeat an id with other content.
+        // A known id makes the message a duplicate, even if its content differs. Only Wiber's own clients get a
+        // conflict.
         if record.client_id
             && let Some(offset) =
                 self.ids

@@ -174,7 +174,8 @@ impl State {
             return Err(PublishOutcome::TooManyTopics);
         }
         if let Some(deleted) = self.topics.get(name).filter(|_| from_one) {
-            // Readers derive offsets by counting the records of an entry, so the offsets cannot restart within an entry.
+            // Refuse if the deleted topic has records in this entry. Readers derive offsets by counting an entry's
+            // records, so the offsets cannot restart within an entry.
             if deleted.last_log_index == log_index {
                 return Err(PublishOutcome::TopicBusy);
             }

@@ -62,7 +62,7 @@ pub struct Consumer {
     pub(super) reports: Vec<Report>,
 }
 
-/// When a consumer delivers next.
+/// The fields that decide when a consumer next tries to deliver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pace {
     /// When a group must dispatch again even if nothing else happens.

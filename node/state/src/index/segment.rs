@@ -51,7 +51,7 @@ const NOTE_BYTES: usize = 8;
 const REJECTED_BYTES: usize = 8;
 const RUN_BYTES: usize = 8;
 
-/// This data is needed to compute the offset and the Lamport time of each record in a log entry.
+/// The data that a reader needs to compute the offset and the Lamport time of each record in a log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntryNote {
     pub log_index: u64,

@@ -92,7 +92,8 @@ impl State {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // A serial names one specific job, but a result found by id may belong to another job with that id.
+            // If the request has a serial, do not rely on a result that was found by id: it may belong to another job
+            // with that id. Only jobs older than the register are exempt.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -141,7 +142,8 @@ impl State {
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
         let card = self.jobs.cards.get(number, slot);
         let standing = self.standing(number, slot, card.as_ref(), now_ms).or_else(|| {
-            // The group remembers some of the jobs that ended before the register began.
+            // For a job without a card, ask the group. It remembers some of the jobs that ended before the register
+            // began.
             let offset = slot
                 .offset()
                 .filter(|offset| card.is_none() && *offset < register.first_offset)?;
@@ -201,7 +203,7 @@ impl State {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
 
-    /// Returns the job at `offset` as its group lists it, if it is pending or waits.
+    /// Returns the group's listing of the job at `offset`. Returns `None` unless the job is pending or in the backlog.
     pub(crate) fn open_job(&self, number: u64, offset: u64, now_ms: u64) -> Option<ListedJob> {
         let key = Key::queue(self.jobs.register(number).queue.clone());
         self.consumers

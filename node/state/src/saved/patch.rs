@@ -1,7 +1,9 @@
-//! Writes bytes as a patch for their previous version, of which the writer keeps only a small [`Signature`].
+//! Encodes a byte string as a patch against its previous version. The writer needs only a small [`Signature`] of that
+//! version.
 //!
-//! Both versions are split where their content says so, as in Muthitacharoen and others, "A Low-bandwidth Network File
-//! System" (2001). So an insertion changes only the block around it, and the patch copies all other blocks.
+//! Both versions are split into blocks at content-defined boundaries, as in Muthitacharoen and others, "A Low-bandwidth
+//! Network File System" (2001). So an insertion changes only the block around it, and the patch copies all other
+//! blocks.
 //!
 //! ```text
 //! patch = length · crc32c u32 · { new bytes · start · length }*      each range is copied from the previous version

@@ -4,7 +4,8 @@
 //! scheduled = [0 · owner · is_paused · awaits_group · runs] · schedule · revision · plan · last_run · last_offset · counts
 //! ```
 //!
-//! The part in brackets needs log format 5. Its first byte stands where the length of the topic's name would be.
+//! The part in brackets needs log format 5. A decoder recognizes it by the leading 0: `schedule` begins with the length
+//! of a topic's name, which is never 0.
 
 use std::sync::Arc;
 
@@ -127,7 +128,8 @@ impl Scheduled {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // Runs may have been stored since the new plan was computed. The leader then moves the plan past these runs.
+        // Keep the later `after_ms`, because runs may have been stored since the new plan was computed. The leader then
+        // moves the plan past these runs.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }
 }

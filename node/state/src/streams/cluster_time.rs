@@ -1,10 +1,10 @@
 //! Lets the messages of streams age by cluster time. The replicated clock pauses while there is no leader, but a session or a
 //! lease must still expire on time.
 //!
-//! Each record carries the cluster time of its arrival. If the lead of that time over the replicated clock has grown, the
-//! growth is *downtime*, which streams add to the ages of their messages. Only times from synchronised nodes count, at the
-//! lower end of their error bound. Downtime is counted before the entry's records are stored, so it never ages a message that
-//! arrived after it.
+//! Each record carries the cluster time of its arrival. The *lead* is that time minus the replicated clock. Any growth
+//! of the lead is *downtime*, which streams add to the ages of their messages. Only times from synchronised nodes
+//! count, at the lower end of their error bound. Downtime is counted before the entry's records are stored, so it never
+//! ages a message that arrived after it.
 //!
 //! Until a term has a record from a synchronised node, each message is dated by its own node's clock. The first such record
 //! corrects these dates.

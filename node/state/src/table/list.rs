@@ -5,8 +5,8 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::page::{MAX_ITEMS, Page};
 
-/// Returns the maximum number of items in a page. The size affects no result, so this crate's unit tests use the
-/// production size.
+/// Returns the maximum number of items in a page. A simulation with tiny steps gets pages of 4 items, so that even
+/// short lists have several pages. Production code and this crate's unit tests use `MAX_ITEMS`.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4

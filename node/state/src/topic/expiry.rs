@@ -60,7 +60,8 @@ impl Topic {
         by_ttl.into_iter().chain(self.too_old_ms()).min()
     }
 
-    /// Returns the table if the oldest record never expires.
+    /// Returns the table if the topic's oldest record never expires. The next record to expire must then be looked up
+    /// in the table.
     fn behind_lasting(&self) -> Option<&Table> {
         let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
@@ -121,7 +122,8 @@ impl Topic {
     }
 }
 
-/// Returns the key that may get a marker when `row` expires.
+/// Returns the key for which a NATS stream may publish a delete marker when `row` expires. Returns `None` if the row is
+/// itself a marker.
 fn to_mark(row: Row<'_>) -> Option<Arc<str>> {
     row.key.filter(|_| row.life != Life::Marker).cloned()
 }

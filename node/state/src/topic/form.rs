@@ -170,7 +170,8 @@ impl Topic {
         Ok(())
     }
 
-    /// Converts a topic of format 1, with its records in one segment or without any records.
+    /// Builds a topic from a file of log format 1. `records` describes the topic's records in one index segment. `None`
+    /// gives a topic without records.
     pub(crate) fn of_format_1(end: &TopicEnd, records: Option<(&SegmentMeta, &SegmentTopic)>) -> Self {
         let mut topic = Self {
             high_watermark: end.high_watermark,

@@ -33,7 +33,7 @@ use crate::{
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
-/// The pause while the clients read their backlog.
+/// The pause while the clients have yet to read the messages that were already sent.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -86,7 +86,7 @@ struct Driver<'a> {
     served: &'a NatsConsumer,
     grants: Grants<'a>,
     advance: Option<advance::Advance<'a>>,
-    /// Until when no advance request is made, because the last one was refused.
+    /// No advance request (`driver/advance.rs`) is made before this time, because the last one was refused.
     refused_until: Instant,
     /// The number of pulls for which this node's state is fresh enough: the node has applied everything that was
     /// committed before those pulls arrived.
@@ -97,9 +97,10 @@ struct Driver<'a> {
     /// Set after a failed read. The next round then reads its messages before it requests them.
     reads_first: bool,
     pace: Pace,
-    /// A revision of the consumer, and the offset below which it has no new message.
+    /// `(consumer revision, offset)`: with that revision, the search has found no new message below the offset.
     searched: (u64, u64),
-    /// [`Wants::added_patient`] at the last search, if that found nothing.
+    /// The value of [`Wants::added_patient`] at the last search, if the search found nothing. An unchanged value means
+    /// that no further pull has begun to wait.
     idle_for: Option<u64>,
 }
 
@@ -323,7 +324,7 @@ impl Driver<'_> {
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
         }
-        // Nodes take turns and share the messages only if there may be too few for all of them.
+        // If there may be too few messages for all nodes, the nodes take turns and share the messages.
         if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.prospect.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
@@ -335,8 +336,8 @@ impl Driver<'_> {
         self.has_waited_turn = false;
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
         let needs_sizes = served.is_local || wants.has_byte_limit;
-        // Read the messages during the commit, unless their sizes or times decide how many to request, or a read has just
-        // failed.
+        // Normally, read the messages while the request is being committed. They must be read first if their sizes or
+        // times decide how many to request, or if a read has just failed.
         if !(needs_sizes || round.replays_until_us.is_some() || self.reads_first) {
             let request = round.request(round.grants.len());
             let (granted, records) =

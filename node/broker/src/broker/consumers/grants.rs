@@ -52,7 +52,7 @@ pub(super) enum DeliveryError {
     Deleted,
 }
 
-/// A request that is committed, or may be, and whose result this node does not have.
+/// A request that may be committed, and whose result has not reached this node yet.
 #[derive(Clone, Copy)]
 struct Open {
     receiver: u64,
@@ -226,8 +226,8 @@ impl<'a> Grants<'a> {
         Ok(None)
     }
 
-    /// Returns how long this node may take to apply a committed request. A message's last attempt must be returned
-    /// before it times out.
+    /// Returns how long this node may take to apply a committed request. If attempts are limited, the target is half
+    /// the acknowledgement timeout. That leaves time to give back a message's last attempt before it expires.
     fn patience(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;

@@ -1,5 +1,5 @@
-//! What the broker needs of the NATS port in order to deliver. The port knows the clients and their wire. The broker
-//! decides which messages go out, and when.
+//! The interface through which the broker delivers messages to the NATS port. The port knows the clients and the wire
+//! format. The broker decides which messages go out, and when.
 //!
 //! The port numbers a consumer's pulls in order of arrival. A parameter `added` is the number of pulls that had arrived
 //! at some earlier moment. So "the first `added` pulls" leaves out all pulls that arrived later.
@@ -40,7 +40,7 @@ pub trait NatsPort: Send + Sync {
 /// The broker may call these methods while it holds the consumer's lock. So no method except [`Self::run`] may take
 /// that lock.
 pub trait Receivers: Any + Send + Sync {
-    /// Keeps the timers of the pulls, forever. It runs in the task that delivers.
+    /// Runs the timers of the pulls, and never returns. The consumer's delivery task polls this future.
     fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()>;
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_>;
@@ -79,7 +79,7 @@ pub enum Ending {
     Shutdown,
 }
 
-/// What the receivers of a consumer take now.
+/// Whether the receivers of a consumer can take messages now, and how many.
 pub enum Demand<'a> {
     None,
     /// Pulls are waiting, but their clients must first read the output that was already sent.
@@ -95,9 +95,9 @@ pub struct Wants {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
-    /// How many of the added pulls were ready to wait for messages.
+    /// How many of the `added` pulls were willing to wait for messages.
     pub added_patient: u64,
-    /// Whether a pull ends as soon as there are no messages.
+    /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
     /// Whether all pulls only ask if there is a message.
     pub only_look: bool,

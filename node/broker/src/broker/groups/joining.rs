@@ -47,7 +47,7 @@ impl Joining {
 /// A new member.
 pub(crate) enum Joined {
     Member(Membership, Feed),
-    /// The log has a format before 3.
+    /// A member that the leader's coordinator serves. Used before log format 3.
     Coordinated(compat::Membership, MemberHandle),
 }
 

@@ -97,7 +97,7 @@ impl Requests<'_> {
         }
     }
 
-    /// Returns the records that are there now, or else what to wait for.
+    /// Takes the records that are available now. If there are none, returns what the pull must wait for.
     async fn try_pull(
         &self,
         replica: &Arc<Replica>,

@@ -49,7 +49,8 @@ impl Requests<'_> {
             if !exists(&state, &key) {
                 return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
             }
-            // Fix the end now. Otherwise, redriven records that fail again would keep the request running.
+            // Limit the range to the dead letters that exist now. Otherwise, redriven records that fail again would
+            // keep the request running.
             within.end = within.end.min(state.topics.next_offset(&key.dead_topic()));
             state
                 .topics

@@ -122,8 +122,8 @@ impl Account {
         .await
     }
 
-    /// Waits until the node has room to read a page and to keep `kept_bytes` beside it. It does not wait for the
-    /// connection's other output, which is written only after the answer.
+    /// Waits until the budget has room for reading one page of an answer, plus `kept_bytes`. Does not wait for the
+    /// connection's other output to drain, because that output is written only after the answer.
     pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Room {
         let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;

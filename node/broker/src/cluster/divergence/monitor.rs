@@ -166,7 +166,7 @@ async fn first_difference(
         }
         let answer = ask(replica, link, id, asked.clone()).await?;
         let first = answer.first_difference();
-        // Entries that one of the nodes has deleted count as the same.
+        // An entry that either node has deleted cannot be compared, so treat it as equal in both logs.
         same = asked
             .into_iter()
             .rfind(|index| first.is_none_or(|first| *index < first))

@@ -63,8 +63,8 @@ fn others(histories: &Histories, conflict: &Conflict) -> String {
     names.join(" and ")
 }
 
-/// Returns the messages that this node has from the log entry `from` on. A node that was killed may not know that its last
-/// entries were committed, so they are mentioned, too.
+/// Describes the messages that this node has from the log entry `from` on. Also mentions the entries after the commit
+/// index, because a node that was killed may not have learnt that they were committed.
 pub(super) async fn own_messages(replica: &Replica, from: u64) -> String {
     let committed = replica.log.durable_committed().unwrap_or(0);
     // Right after the start, the node has not applied all committed entries yet.

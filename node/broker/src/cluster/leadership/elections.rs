@@ -2,8 +2,8 @@
 //!
 //! On an overloaded or suspended machine, the engine's election timeout passes while the leader's heartbeats wait in
 //! this node's sockets. Without this module, the engine would start an election before it reads them. If several nodes
-//! share the machine, they would even agree. So the engine may start elections only after the leader has been silent
-//! while this node ran.
+//! share the machine, they would all miss the heartbeats, and the election would succeed. So the engine may start
+//! elections only after the leader has been silent while this node ran.
 //!
 //! A node that can win no election starts none: a removed node, one whose disk hangs, and one whose committed log keeps
 //! it from leading.
@@ -43,6 +43,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
         Some(silence) => silence.ran,
         None => std::time::Duration::from_micros(replica.running.at(now_us)),
     };
-    // The engine's own timeout is longer, so this does not delay an election.
+    // Allow elections once the leader has been silent for a lease. This delays no election, because the engine's own
+    // timeout is longer.
     silent >= replica.timings.lease()
 }

@@ -13,8 +13,8 @@ use crate::{
 
 /// The pause between two attempts to hand leadership over.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause between handovers. If leadership comes back to this node, the other disks may be nearly full. Each
-/// change of the leader interrupts reads for a moment. So the pause doubles with each transfer, up to this time.
+/// The pause doubles with each handover, up to this limit. Otherwise nodes with nearly full disks could keep passing
+/// leadership around, and each handover briefly interrupts reads.
 const MAX_PAUSE: Duration = Duration::from_mins(1);
 
 /// Hands leadership over whenever this node is the leader and its disk is full. Runs until the node stops.

@@ -83,7 +83,7 @@ pub(super) fn decide(
     }
 }
 
-/// Returns the address at which the new member is expected, if it is not that of `member`.
+/// Returns the address that the operator has requested, if `member` has a different address.
 fn wrong_address(requested: &Requested, member: &Member) -> Option<String> {
     let host = requested.host.as_ref().unwrap_or(&member.host);
     let port = requested.port.unwrap_or(member.port);

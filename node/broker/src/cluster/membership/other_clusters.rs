@@ -40,8 +40,8 @@ impl OtherClusters {
         }
     }
 
-    /// Looks at the other nodes before this one serves clients for the first time. Only a cluster that lacks most of the
-    /// nodes in `cluster.yaml` waits for their answers.
+    /// Runs the first check, before this node serves clients. Skips the check if most of the nodes in `cluster.yaml`
+    /// are members of this node's cluster.
     pub(crate) async fn first_look(&self) {
         if !self.is_most_of_config() {
             self.look(Vec::new()).await;

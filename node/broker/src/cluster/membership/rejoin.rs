@@ -53,7 +53,8 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
     }
 }
 
-/// Stops serving clients. Returns when the refusal arrived, by the monotonic clock, in microseconds.
+/// Takes this node out of service because the leader has refused it. Returns the current monotonic time in
+/// microseconds.
 fn leave_service(replica: &Replica, reason: String) -> u64 {
     replica.out_of_service.send_if_modified(|out| {
         let is_new = out.not_a_member.as_ref() != Some(&reason);

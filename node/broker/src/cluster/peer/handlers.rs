@@ -239,7 +239,8 @@ impl Handlers {
     }
 }
 
-/// Reserves disk space for a snapshot. Other errors than a full disk are reported when the snapshot is installed.
+/// Reserves disk space for a snapshot. Fails only if the disk is full. Any other error is reported later, when the
+/// snapshot is installed.
 async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Result<(), Refusal> {
     let reserve = || async {
         let index = replica.index.clone();

@@ -20,7 +20,7 @@ use crate::{
     timings::Timings,
 };
 
-/// What the other nodes have answered if none of them could fill a gap.
+/// A summary of the other nodes' answers when none of them could supply the damaged entries.
 #[derive(Default)]
 pub(super) struct Answers {
     /// The nodes that may have a copy, but did not answer.
@@ -168,7 +168,8 @@ pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Resp
     }))
 }
 
-/// The files of a log that is not open, perhaps because they are damaged in another place.
+/// The files of a log that is not open, for example because it is damaged. Its intact entries can still repair another
+/// node.
 #[derive(Clone)]
 pub(crate) struct ClosedLog {
     pub dir: PathBuf,

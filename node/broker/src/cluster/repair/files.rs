@@ -31,7 +31,7 @@ pub(super) enum Part {
     Summary(u64),
 }
 
-/// The owners of a node's files.
+/// The parts of the node that are needed to check and repair its files.
 pub(crate) struct Files {
     pub replica: Arc<Replica>,
     pub local: Arc<Local>,
@@ -123,7 +123,7 @@ impl Files {
             Err(error) if is_full(&error) || wiber_storage::is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
                 self.wait(part, format!("a damaged file is not repaired yet: {error}"));
             }
-            // The log reports its own failure.
+            // Ignore the error if the log has failed, because the log reports that itself.
             Err(_) if self.replica.log.log().failed().is_some() => {}
             Err(error) => drop(self.fatal.send(format!("cannot repair a damaged file: {error}")).await),
         }
@@ -173,7 +173,7 @@ impl Files {
         }))
     }
 
-    /// Reports the files that were written again, and fails if one was not.
+    /// Reports each repaired file. Returns an error if any repair has failed.
     fn report(&self, damaged: impl IntoIterator<Item = io::Result<PathBuf>>) -> io::Result<()> {
         let mut outcome = Ok(());
         for rewritten in damaged {

@@ -27,7 +27,7 @@ pub(crate) async fn run(files: Arc<Files>) {
             repairs.status.lock().scrubbed_bytes += bytes;
             sleep(pause_after(bytes)).await;
         }
-        // Fix the end now, because a pass that included new entries might never finish.
+        // End the pass at the log's current end, because a pass that included new entries might never finish.
         let end = log.flushed_index().map_or(0, |last| last + 1);
         // Begin at a random segment. A start does not check old segments, so with a fixed beginning, a node that restarts
         // often would never check some of them.

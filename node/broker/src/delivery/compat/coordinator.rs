@@ -213,7 +213,7 @@ impl Coordinator {
 
     /// Notes that an acknowledgement of `offsets` was submitted. It will precede the next plan in the log.
     pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: View<'_>) {
-        // The state refuses an acknowledgement that goes beyond the delivered records.
+        // Expect only an acknowledgement of delivered records, because `apply` refuses any other.
         if !offsets.is_empty() && *offsets.end() <= view.group.highest() {
             for (_, pending_ack) in self.pending_acks.range_mut(offsets) {
                 pending_ack.is_acking = true;
@@ -257,7 +257,7 @@ impl Coordinator {
                 self.history
                     .note(now, GroupEventKind::TimedOut, member, None, offset);
             }
-            // A slow connection may still send the record, so this attempt counts.
+            // Count this attempt even if the record is not sent yet, because a slow connection may still send it.
             let delivery = pending_ack.delivery;
             self.history.unsent.remove(DeliveredRecord { offset, delivery });
             self.pending_acks.remove(&offset);
@@ -287,7 +287,7 @@ impl Coordinator {
         view: View<'_>,
         is_ready: impl Fn(MemberId) -> bool,
     ) -> Plan {
-        // The members must hear of deleted records before they get later ones.
+        // If retention has deleted the group's next records, the members must be told before they get later records.
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {

@@ -250,7 +250,8 @@ impl Task {
 
     fn answer(&mut self, request: Request) {
         match request {
-            // This task is about to end. Without an answer, the member tries again and joins the new topic's group.
+            // The topic was deleted, so this task is about to end. Drop the request: the member then tries again, and
+            // joins the new topic's group.
             Request::Join { .. } if self.proposer.is_outdated(&self.proposer.replica.state.read()) => {}
             Request::Deleted { member, offset } => {
                 self.core.take_back(member, offset);

@@ -12,7 +12,7 @@ use crate::cron::CronError;
 pub enum ScheduleError {
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// The user could not publish the schedule's message.
+    /// The schedule's message fails the checks of an ordinary publish by this user.
     #[error(transparent)]
     Message(#[from] WriteError),
     #[error(transparent)]

@@ -16,7 +16,7 @@ use crate::{
 /// The name of a stream for which the user has the right `manage`. The stream need not exist.
 pub(super) struct ManagedStream<'a>(pub(super) Stream<'a>);
 
-/// Which messages to delete. 0 and an empty filter restrict nothing.
+/// Selects the messages that a purge deletes. A field that is 0 or empty counts as not set.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PurgeRequest {

@@ -57,12 +57,13 @@ impl Bodies {
     }
 }
 
-/// Collects the records of one connection. The methods call `answer` with the reply subject if they can answer at once.
+/// Collects the records of one connection. If a method can reply without waiting for a commit, it passes the reply
+/// subject and the reply to its callback `answer`.
 pub struct Publisher {
     session: Session,
     /// Identifies the connection's open atomic batches.
     id: u64,
-    /// The routes and the time for the messages of `batch`.
+    /// `(routes from subjects to streams, timestamp)`. Each is read once, and then used for all messages of `batch`.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     batch: Batch,
     /// An atomic batch that follows the records of `batch`.
@@ -117,7 +118,8 @@ impl Publisher {
         true
     }
 
-    /// Returns whether [`Self::take_batch`] must come before the next message.
+    /// Returns whether the batch is full. The caller must then call [`Self::take_batch`] before it adds another
+    /// message.
     pub fn is_full(&self) -> bool {
         self.commit.is_some() || self.messages >= BATCH_MESSAGES || self.batch.bytes >= BATCH_BYTES
     }
@@ -162,7 +164,8 @@ impl Publisher {
         Some(batch)
     }
 
-    /// Returns the stream of a subject, and the time for its message.
+    /// Returns the stream that stores `subject`, and the timestamp to give the message. All messages of a batch get the
+    /// same timestamp.
     fn target(&mut self, subject: &str) -> Option<(Arc<Target>, Moment)> {
         let broker = &self.session.broker;
         let (routes, moment) = self.current.get_or_insert_with(|| (broker.routes(), None));

@@ -17,7 +17,7 @@ use crate::{
     write::PublishResult,
 };
 
-/// Records that were submitted together. If it is dropped, records that are still in a queue are not stored.
+/// Records that were submitted together. If this handle is dropped, records that are still in a queue are not stored.
 pub struct Submitted {
     pub(super) named: Named,
     pub(super) pending: Pending,
@@ -39,7 +39,8 @@ impl Session {
                 count_many(&counters.forwarded, named.len());
                 let topics = named.iter().map(|(topic, _)| topic);
                 self.memory.own_writes.remember(topics.zip(outcomes));
-                // The answer to a duplicate has the id of the kept job, which this node may not have applied yet.
+                // If a job was dropped as a duplicate, the answer needs the id of the existing job. Catch up if this
+                // node does not know that job yet.
                 let lacks_kept = named.iter().zip(outcomes).any(|((topic, _), outcome)| matches!(outcome, PublishOutcome::Job(JobOutcome::Kept { serial }) if self.id_of(topic, *serial).is_none()));
                 if lacks_kept && let Some(replica) = self.broker.replica() {
                     Box::pin(self.memory.own_writes.await_changes(&replica)).await;

@@ -1,4 +1,4 @@
-//! What the leader knows of the members' disks, and what follows for publishing and cleaning.
+//! Tracks the members' free disk space on the leader, and uses it to control publishing and cleaning.
 //!
 //! Publishing continues while a majority has room, so a member with a full disk falls behind. That member cannot receive the
 //! deletions and the cut that would free its disk. The leader helps once the live records would fit on that disk. If the

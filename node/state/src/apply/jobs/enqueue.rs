@@ -72,7 +72,8 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // A job may also replace an earlier job of its own batch, which is not stored yet.
+        // Check that the group has room to cancel the replaced job. In a batch, assume that there is such a job: it may
+        // be an earlier job of the batch, which is not stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {

@@ -108,8 +108,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // Allow some slack. If the end times of several pages interleave, the exact order would cost one visit for
-                // each job.
+                // Remove jobs only roughly in the order of their ends. If the end times of several pages interleave,
+                // the exact order would cost one visit for each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit(
                     key,

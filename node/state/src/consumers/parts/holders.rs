@@ -285,7 +285,7 @@ impl Holders {
         }
     }
 
-    /// Ends a membership. A holder that still has records stays as a pull.
+    /// Ends a membership. A holder that still has records keeps them, and is treated as a pull from now on.
     pub(crate) fn detach(&mut self, number: u64) {
         match self.by_number.get_mut(&number) {
             Some(holder) if !holder.held.is_empty() => {

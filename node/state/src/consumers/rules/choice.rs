@@ -2,9 +2,12 @@
 //!
 //! Jobs are chosen in one of three ways. A paused or deferred consumer chooses none.
 //!
-//! - Without lanes, limits and priorities, one [`Plan`] has all jobs: the due retries, and then those of the backlog.
-//! - With them, the lanes pick one job at a time, because each delivery changes whose turn it is.
-//! - A job that has crashed its workers is *isolated*. It goes only to a holder that asks for such a job, and keeps to the limits.
+//! - Without lanes, limits and priorities, one [`Plan`] lists all chosen jobs: first the due retries, and then jobs
+//!   from the backlog.
+//! - With lanes, limits or priorities, the lanes pick one job at a time, because each delivery changes whose turn it
+//!   is.
+//! - A job that has crashed its workers is *isolated*. It goes only to a holder that asks for such a job. The
+//!   consumer's limits still apply to the job.
 
 use wiber_protocol::stream_op::AckPolicy;
 

@@ -3,10 +3,11 @@
 //! Members take turns and get one record at a time, up to their limits. Two rules keep a broken worker or job from
 //! spending the attempts of healthy jobs:
 //!
-//! - A record whose member was lost twice goes alone, to a holder that has nothing else. The next crash names its cause.
-//! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member gets
-//!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts, and later
-//!   gets a redelivery only each time that its silence has doubled.
+//! - If two members were lost while they held a record, that record is isolated: it goes to a holder without other
+//!   jobs. A further crash can then be blamed on this record alone.
+//! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member
+//!   gets one new record at a time and no redelivery. If the silent member is the only worker, the limit of one record
+//!   starts after a few more timeouts. If the silence continues, the pauses between redeliveries double.
 
 use std::sync::Arc;
 

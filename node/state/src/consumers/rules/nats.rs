@@ -164,7 +164,8 @@ impl Consumer {
         was_kept
     }
 
-    /// Acknowledges the messages below `offset`. With the policy `all`, a consumer has neither order nor lanes.
+    /// Acknowledges all messages below `offset`, for the acknowledgement policy `all`. No key locks or lanes need an
+    /// update, because a consumer with that policy has neither.
     fn acknowledge_below(&mut self, offset: u64, context: &Context<'_>) {
         for earlier in self.nats.release_below(offset) {
             self.count_kept_end(earlier, JobState::Done);
@@ -443,7 +444,7 @@ impl Consumer {
     fn let_go(&mut self, offset: u64, end: Transition<'_>, context: &Context<'_>) -> Option<Grant> {
         let grant = self.last_grant(offset);
         if self.era.has_receipts() && !self.definition.is_push {
-            // The worker may use the whole timeout, so the consumer must not expire before then.
+            // Count the consumer as in use until the message's deadline, because the worker may be busy until then.
             self.note_use(self.pending().get(&offset).map_or(0, |job| job.due_ms));
         }
         self.nats.release(offset);

@@ -2,19 +2,23 @@
 //!
 //! An attempt of a group times out like this:
 //!
-//! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest one, and the
-//!    leader appends an entry then, so that the next dispatch calls [`Consumer::expire`].
-//! 2. That names the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The job frees its place of
-//!    `max_running`. The events, the history and the meter record the timeout.
-//! 3. The attempt has counted since its delivery. The receipt stays current until the next one, so a late answer is accepted.
-//! 4. The job keeps its key locked. Only one that ran out of turn queues for the lock (`consumer/life.rs`).
-//! 5. After its last attempt, the job waits for its dead letter (`letters.rs`). If it was cancelled or deleted meanwhile, it ends.
-//!    Otherwise it is due again, preferably at another holder: at once, or from the attempt `backoff_crashes_from` on after the backoff.
-//! 6. The worker has survived the job, so the job is no longer isolated. A pull cannot show a crash, so a job that times out at one
-//!    may have its last attempt alone. If an isolated job times out at a member that does not extend, the jobs that wait for an idle
-//!    holder stop being isolated, too.
-//! 7. The holder keeps the jobs whose deadlines are later. It is *silent* until its next answer, and gets fewer new jobs
-//!    (`dispatch.rs`). A silent member that normally extends gets none, and is removed with its last job.
+//! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest
+//!    deadline. At that time, the leader appends an entry, so that the next dispatch calls [`Consumer::expire`].
+//! 2. `expire` chooses the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The job no
+//!    longer counts for `max_running`. The events, the history and the meter record the timeout.
+//! 3. The attempt was already counted at its delivery. The receipt stays valid until the next delivery, so a late
+//!    answer is accepted.
+//! 4. The job keeps its key locked. A job that ran without the lock (out of turn) now queues for it
+//!    (`consumer/life.rs`).
+//! 5. After its last attempt, the job waits for its dead letter (`letters.rs`). If it was cancelled or deleted
+//!    meanwhile, it ends. Otherwise it is due again, preferably at another holder. The backoff applies only from the
+//!    attempt `backoff_crashes_from` on.
+//! 6. The worker has survived the job, so the job is no longer isolated. But the crash of a pulling worker looks like a
+//!    timeout, so a pulled job may be isolated for its last attempt. If an isolated job times out at a member that does
+//!    not extend deadlines, the jobs that wait for an idle holder stop being isolated, too.
+//! 7. The holder keeps the jobs whose deadlines are later. It is *silent* until its next answer, and gets fewer new
+//!    jobs (`dispatch.rs`). A silent member that normally extends its deadlines gets no jobs, and is removed once it
+//!    holds none.
 //!
 //! Two kinds of running jobs have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
 //! removed. Such a job is scheduled like a retry, and is delivered again at its deadline. After its last attempt, it gets a

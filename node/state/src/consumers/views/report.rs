@@ -237,7 +237,8 @@ impl Consumer {
         config
     }
 
-    /// Describes the consumer at the time `now_ms`, without its summary. The times are those of the replicated clock.
+    /// Builds the consumer's report at the time `now_ms`. The caller fills in the summary. All times are by the
+    /// replicated clock.
     pub fn report(&self, key: &Key, topics: &Topics, now_ms: u64) -> GroupReport {
         let has_dead_topic = self.definition.rules.has_dead_letters;
         let dead_topic = if has_dead_topic {

@@ -11,7 +11,7 @@ use wiber_state::Consumer;
 
 use super::{Driver, NatsConsumer, ROUND_MESSAGES, Round};
 
-/// A consumer asks in advance for this long after its last delivery. So an idle one costs nothing.
+/// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
 const ACTIVE_US: i64 = 1_500_000;
 /// A request is withdrawn this long before its pull expires.
 const MARGIN: Duration = Duration::from_millis(20);

@@ -327,7 +327,8 @@ impl ConsumerConfig {
         Ok(())
     }
 
-    /// Fails if the consumer must not change from `old` to this configuration. `is_bound` says whether it has a subscriber.
+    /// Checks that an update from `old` to this configuration is allowed. `is_bound` says whether the consumer has a
+    /// subscriber.
     pub fn check_update(&self, old: &Self, is_bound: bool) -> Result<(), ApiError> {
         const FORBIDDEN: (u16, u16) = (500, 10012);
         for (is_same, what) in [

@@ -257,7 +257,7 @@ impl StreamConfig {
         )
     }
 
-    /// Fails if the stream must not change from `old` to this configuration.
+    /// Checks that an update from `old` to this configuration is allowed.
     pub fn check_update(&self, old: &Self) -> Result<(), ApiError> {
         let forbidden = [
             (self.storage != old.storage, "change storage type"),

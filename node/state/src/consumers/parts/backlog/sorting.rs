@@ -170,8 +170,8 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns how far the consumer has come for `key` and `priority`. From the returned offset on, no such record was
-    /// delivered, or skipped because of a lock.
+    /// Returns how far the consumer has come for `key` and `priority`. From the returned offset on, the matching
+    /// records are untouched: neither delivered, nor skipped because of a lock.
     pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
             return self.next;
