@@ -117,6 +117,11 @@ pub fn App() -> impl IntoView {
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />
+                    <Route path=path!("/queues") view=page(lazy::Queues) />
+                    <Route path=path!("/queues/:queue") view=page(lazy::Group) />
+                    <Route path=path!("/queues/:queue/job") view=page(lazy::Job) />
+                    <Route path=path!("/jobs") view=page(lazy::Search) />
+                    <Route path=path!("/workers") view=page(lazy::Workers) />
                     <Route path=path!("/topics") view=page(lazy::Topics) />
                     <Route path=path!("/topics/:topic") view=page(lazy::Topic) />
                     <Route path=path!("/topics/:topic/groups/:group") view=page(lazy::Group) />

@@ -6,6 +6,7 @@ mod tail;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_api::{
+    bidi::isolated,
     console::ClusterClients,
     role::UserRole,
     words::{bytes, counted, grouped, list, per_second, real},
@@ -64,7 +65,7 @@ fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<
             .name
             .iter()
             .chain([&client.address])
-            .cloned()
+            .map(|text| isolated(text))
             .collect::<Vec<_>>()
             .join(" "),
         node.node.clone(),
@@ -76,7 +77,8 @@ fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<
         .to_owned(),
         client.user.clone().unwrap_or(NONE.to_owned()),
         when(live, client.since_ms, node.at_ms),
-        client.subscriptions.join(", ") + &text_if(more > 0, format!(" and {} more", grouped(more))),
+        isolated(&client.subscriptions.join(", "))
+            + &text_if(more > 0, format!(" and {} more", grouped(more))),
     ];
     let figures = [
         rate(|client| client.sent),

@@ -1,4 +1,4 @@
-//! Consumer groups: the board of one group, and the figures about groups on the page of a topic.
+//! Consumer groups: the board of a group or a queue, and the figures about groups on the page of a topic.
 
 mod actions;
 mod charts;
@@ -15,25 +15,33 @@ mod moving;
 mod nats;
 pub mod page;
 mod parked;
+mod queue;
 mod readers;
 pub(crate) mod scale;
-mod schedules;
 mod settings;
 mod states;
+mod tabs;
 #[cfg(test)]
 mod tests;
 mod track;
 
 use leptos::prelude::*;
 use wiber_api::words::encoded;
-use wiber_protocol::group_report::{GroupReport, TopicGroups, nats_consumer};
+use wiber_protocol::{
+    group_report::{GroupReport, TopicGroups, nats_consumer},
+    job::JOBS_FORMAT,
+    jobs::QUEUE_GROUP,
+};
 
 use crate::{
+    live::use_live,
     markup::Markup,
+    pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
 };
 
+pub(crate) use self::tabs::is_bad;
 pub use self::{
     headline::{messages, trouble},
     life::past,
@@ -49,6 +57,8 @@ pub use self::{
 pub struct Groups {
     topic: Memo<String>,
     report: Loaded<TopicGroups>,
+    /// Whether the cluster keeps the records of its queues' jobs.
+    has_records: Memo<bool>,
 }
 
 pub fn use_groups(topic: Memo<String>) -> Groups {
@@ -63,6 +73,18 @@ impl Groups {
 
     pub fn are_none(self) -> bool {
         self.read(|topic| topic.group_count == 0)
+    }
+
+    /// Returns the page of the topic's queue, or an empty text if it is no queue.
+    pub fn queue_href(self) -> String {
+        let is_queue = self.names().iter().any(|name| name == QUEUE_GROUP);
+        crate::ui::parts::text_if(is_queue, pages::queue(&self.topic.get()))
+    }
+
+    /// Returns the page of a message's job, or an empty text if it has none.
+    pub fn job_href(self, offset: u64) -> String {
+        let has_page = self.has_records.get() && !self.queue_href().is_empty();
+        crate::ui::parts::text_if(has_page, pages::job_at(&self.topic.get(), offset))
     }
 
     fn load(topic: Memo<String>, only: Option<Memo<String>>) -> Self {
@@ -82,7 +104,21 @@ impl Groups {
                 query.unwrap_or_default()
             )
         });
-        Self { topic, report }
+        let live = use_live();
+        // The format only rises, so the board stays as it is while no node reports.
+        let has_records = Memo::new(move |before: Option<&bool>| {
+            before == Some(&true)
+                || live
+                    .nodes()
+                    .iter()
+                    .flat_map(|node| &node.status)
+                    .any(|status| status.log_format >= Some(JOBS_FORMAT))
+        });
+        Self {
+            topic,
+            report,
+            has_records,
+        }
     }
 
     /// Returns the default value while there is no report.
@@ -139,12 +175,30 @@ impl Group {
         memo(move || self.read(&draw))
     }
 
+    fn is_queue(self) -> bool {
+        *self.name.read() == QUEUE_GROUP
+    }
+
+    fn has_records(self) -> bool {
+        self.is_queue() && self.all.has_records.get()
+    }
+
+    /// Returns the page of a job, or else that of its message.
+    fn job_href(self, offset: u64) -> String {
+        let page = if self.has_records() {
+            pages::job_at
+        } else {
+            pages::record
+        };
+        page(&self.all.topic.get(), offset)
+    }
+
     fn is_nats(self) -> bool {
         nats_consumer(&self.name.get()).is_some()
     }
 
     fn href(self) -> Memo<String> {
-        memo(move || crate::pages::group(&self.all.topic.get(), &self.name.get()))
+        memo(move || pages::group(&self.all.topic.get(), &self.name.get()))
     }
 
     fn api_path(self) -> String {

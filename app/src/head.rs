@@ -4,6 +4,7 @@ mod zone;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
+use wiber_protocol::jobs::QUEUE_GROUP;
 
 use crate::{
     keys::KeysButton,
@@ -20,6 +21,7 @@ fn place_of(path: &str) -> &str {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {
         [] | ["nodes", _] => "/",
+        ["jobs"] | ["topics", _, "groups", QUEUE_GROUP] => "/queues",
         ["topics", _, "groups", _] => "/groups",
         ["dm", _] => "/topics",
         [first, ..] => PAGES
@@ -28,6 +30,43 @@ fn place_of(path: &str) -> &str {
             .find(|href| href[1..] == *first)
             .unwrap_or_default(),
     }
+}
+
+/// Returns the path of the tab to which a place belongs.
+fn tab_of(place: &str) -> &str {
+    match place {
+        "/groups" | "/clients" => "/topics",
+        "/timeline" | "/time" | "/faults" | "/terminals" => "/",
+        own => own,
+    }
+}
+
+/// The tabs, and then the places of the current tab.
+fn places(place: Signal<String>) -> Vec<AnyView> {
+    let link = move |path: &'static str, name: &'static str, is_tab: bool| {
+        let current = derived(move || match place.get() {
+            place if place == path => Some("page"),
+            place => (is_tab && tab_of(&place) == path).then_some("true"),
+        });
+        view! { <a href=prefixed(path) aria-current=current>{name}</a> }.into_any()
+    };
+    let (mut tabs, mut rows) = (Vec::new(), Vec::new());
+    for pages in PAGES.chunk_by(|one, next| tab_of(one.1) == tab_of(next.1)) {
+        let (_, tab, title) = pages[0];
+        tabs.push(link(tab, title, true));
+        if pages.len() > 1 {
+            let links = pages
+                .iter()
+                .map(|&(_, path, name)| link(path, if path == tab { "Overview" } else { name }, false));
+            let links: Vec<_> = links.collect();
+            let is_elsewhere = derived(move || tab_of(&place.read()) != tab);
+            rows.push(
+                view! { <div role="group" aria-label=title hidden=is_elsewhere>{links}</div> }.into_any(),
+            );
+        }
+    }
+    tabs.extend(rows);
+    tabs
 }
 
 #[component]
@@ -40,7 +79,7 @@ pub fn Head() -> impl IntoView {
             <header class="head">
                 {brand(prefixed("/"))}
                 <nav class="places" aria-label="Pages">
-                    {PAGES.map(|(_, href, name)| view! { <a href=prefixed(href) aria-current=derived(move || (place.get() == href).then_some("page"))>{name}</a> })}
+                    {places(place)}
                 </nav>
                 <div class="head-end">
                     <Freshness />

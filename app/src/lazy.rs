@@ -56,7 +56,11 @@ macro_rules! parts {
 parts! {
     Topics in topics = crate::topics::TopicsPage;
     Topic in topics = crate::topic::TopicPage;
-    Group in topics = crate::group::GroupPage;
+    Group in queues = crate::group::GroupPage;
+    Queues in queues = crate::queues::QueuesPage;
+    Job in queues = crate::job::JobPage;
+    Search in queues = crate::search::SearchPage;
+    Workers in queues = crate::workers::WorkersPage;
     GroupList in topics = crate::group::list::GroupListPage;
     Clients in topics = crate::clients::ClientsPage;
     Timeline in timeline = crate::timeline::TimelinePage;

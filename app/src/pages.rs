@@ -2,16 +2,19 @@
 
 use leptos_router::NavigateOptions;
 use wiber_api::words::encoded;
+use wiber_protocol::jobs::QUEUE_GROUP;
 
 use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.
-pub const PAGES: [(&str, &str, &str); 8] = [
-    ("c", "/", "Cluster"),
+pub const PAGES: [(&str, &str, &str); 10] = [
+    ("q", "/queues", "Queues"),
+    ("w", "/workers", "Workers"),
     ("o", "/topics", "Topics"),
     ("r", "/groups", "Groups"),
     ("e", "/clients", "Clients"),
+    ("c", "/", "Cluster"),
     ("t", "/timeline", "Timeline"),
     ("i", "/time", "Time"),
     ("f", "/faults", "Faults"),
@@ -36,8 +39,52 @@ pub fn record(name: &str, offset: u64) -> String {
     format!("{}?offset={offset}", topic(name))
 }
 
+/// The board of a group. That of a queue has the queue's address.
 pub fn group(topic_name: &str, name: &str) -> String {
+    if name == QUEUE_GROUP {
+        return queue(topic_name);
+    }
     format!("{}/groups/{}", topic(topic_name), encoded(name))
+}
+
+pub fn queue(name: &str) -> String {
+    prefixed(&format!("/queues/{}", encoded(name)))
+}
+
+/// The page of a job. Without a `serial`, it shows the newest job with this id.
+pub fn job(queue_name: &str, id: &str, serial: Option<u64>) -> String {
+    let serial = serial.map(|serial| format!("&serial={serial}"));
+    format!(
+        "{}/job?id={}{}",
+        queue(queue_name),
+        encoded(id),
+        serial.unwrap_or_default()
+    )
+}
+
+/// The page of the job whose message has this offset.
+pub fn job_at(queue_name: &str, offset: u64) -> String {
+    format!("{}/job?offset={offset}", queue(queue_name))
+}
+
+/// The search for jobs in all queues.
+pub fn search(text: &str) -> String {
+    prefixed(&format!("/jobs?find={}", encoded(text)))
+}
+
+pub fn worker(name: &str) -> String {
+    prefixed(&format!("/workers?name={}", encoded(name)))
+}
+
+/// Returns the decoded parts of a page's path behind the prefix. The router's own parameters are decoded twice.
+pub fn segments(path: &str) -> Vec<String> {
+    let parts = path.strip_prefix(&prefixed("/")).unwrap_or(path).split('/');
+    let decoded = parts.filter(|part| !part.is_empty()).map(|part| {
+        let query = format!("={}", part.replace('+', "%2B").replace('&', "%26"));
+        let pairs: Vec<(String, String)> = serde_urlencoded::from_str(&query).unwrap_or_default();
+        pairs.into_iter().next().unwrap_or_default().1
+    });
+    decoded.collect()
 }
 
 /// The way of one message from publish to delivery.

@@ -55,7 +55,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   const work = async () => {
     for (const { receipt } of await slow.pull(5)) await slow.call('ack', { receipt });
     for (const { receipt, offset } of await poisoned.pull(20)) await poisoned.call(offset === 7 ? 'nack' : 'ack', offset === 7 ? { receipt, error: 'no tax id' } : { receipt });
-    return (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => text.startsWith('workers'));
+    return (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
   };
   const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: job 7 has failed/];
   await expect.poll(work, { intervals: [100], timeout: 45_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
@@ -70,12 +70,15 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
     ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
     ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /Next attempt in \d+\smin/],
   ] as const) {
-    await dashboard.open(`/topics/${name}/groups/workers`);
+    await dashboard.open(`/queues/${name}`);
     await expect(dashboard.headline).toContainText(headline);
     await expect(page.locator('.gloss')).toContainText(gloss);
     if (process.env.WIBER_PICTURES) await page.screenshot({ path: join(process.env.WIBER_PICTURES, `board-${name}.png`) });
   }
-  await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText('Groups');
+  await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText('Queues');
+  await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-12.*smtp is down/s);
+  await page.getByRole('region', { name: 'Errors by kind' }).getByRole('link').click();
+  await page.getByText('In the log', { exact: true }).click();
   await jobs(page).locator('summary').first().click();
   await expect(jobs(page).locator('pre').first()).toHaveText(TRACEBACK);
   await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-1\{"to":"<b>1<\/b>"\}.*1 of 10in \d+\smin/s);
@@ -90,7 +93,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
 
   await dashboard.open('/groups');
   await expectGoodLooks(page, 'broken-groups');
-  await dashboard.press('dismiss workers on imports');
+  await dashboard.press('dismiss imports');
   await expect(page.getByRole('row', { name: 'imports' })).not.toContainText('lost');
   await dashboard.open('/topics/imports/groups/workers');
   await expect(page.locator('.gloss')).toContainText(/Dismissed: 40\slost jobs/);
@@ -109,13 +112,18 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await expectGoodLooks(page, 'board-outage');
 });
 
-test('errors are counted by kind, and handled by job, kind and filter', async ({ cluster, dashboard, page, request }) => {
+test('in log format 4, errors are counted by kind, and handled by job, kind and filter', async ({ cluster, dashboard, page, request }) => {
+  await cluster.stopGateway('SIGTERM');
+  cluster.environment.WIBER_MAX_LOG_FORMAT = '4';
+  await cluster.startGateway();
   await cluster.startNodes();
-  const { call, pull, path } = await queue(request, 'charges', 150, { backoff_ms: [600_000], ack_timeout_ms: 600_000 });
+  const { call, pull } = await queue(request, 'charges', 150, { backoff_ms: [600_000], ack_timeout_ms: 600_000 });
   for (const { receipt, offset } of await pull(140)) {
     await call(offset <= 120 ? 'reject' : 'nack', { receipt, error: offset <= 15 ? '<b>card declined</b>' : `timeout for order ${4_700 + offset}` });
   }
-  await dashboard.open(path);
+  await dashboard.open('/queues');
+  await expect(page.locator('.gloss')).toContainText('wiber switch-format');
+  await page.getByRole('link', { name: '120 dead in charges' }).click();
   await expect(counts(page)).toHaveText(['10', '0', '20', '120', '0', '0', '0']);
   const kinds = page.getByRole('region', { name: 'Errors by kind' }).getByRole('row');
   await expect(kinds).toContainText([/timeout for order #20 retrying.*105 dead/, /<b>card declined<\/b>15 dead/]);
@@ -131,7 +139,7 @@ test('errors are counted by kind, and handled by job, kind and filter', async ({
   await dashboard.press('Publish again');
   await expect(jobs(page)).toContainText('Published as offset 151');
   expect((await (await request.get('/api/topics/charges/records?from=151')).json()).records).toMatchObject([{ text: 'mended', key: 'user-11' }]);
-  await dashboard.press('redrive job 12');
+  await dashboard.press('retry job 12');
   await expect(counts(page)).toHaveText(['12', '0', '20', '118', '0', '1', '0']);
   // The table of errors is loaded apart from the counts, and the question takes its number from there.
   await expect(kinds.getByRole('link', { name: '13 dead' })).toBeVisible();
@@ -140,7 +148,7 @@ test('errors are counted by kind, and handled by job, kind and filter', async ({
   await expect(jobs(page)).toContainText(/Really drop 13\sjobs with/);
   await dashboard.press('Yes, drop');
   await expect(kinds).toHaveCount(1);
-  await dashboard.press('redrive all with “timeout for order #”');
+  await dashboard.press('retry all with “timeout for order #”');
   await expect(counts(page)).toHaveText(['117', '0', '20', '0', '0', '14', '0']);
 
   await states(page).nth(2).click();
@@ -188,7 +196,7 @@ test('lanes show their shares and why they wait, and schedules their runs', asyn
   const rows = page.getByRole('region', { name: 'Who gets the workers' }).locator('tbody tr');
   await expect(rows).toContainText([/acme weight 3\d+\s%.*its turn/, /bakery \d+\s%/, /initech/, /umbrella.*the lane’s rate, \d+\smin more/]);
   await expect(rows.locator('.lane-runs i')).toHaveCount(80);
-  await expect(page.getByRole('region', { name: 'Schedules' })).toContainText(/nightlyexports30 2 \* \* \* Europe\/Berlinneverin \d+/);
+  await expect(page.getByRole('region', { name: 'Schedules' })).toContainText(/nightly30 2 \* \* \* Europe\/Berlinneverin \d+/);
   await dashboard.press('pause initech');
   await expect(rows.nth(2)).toContainText('the lane is paused');
   await expectGoodLooks(page, 'board-lanes');

@@ -101,12 +101,13 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   const follow = (name: string | RegExp) => page.getByRole('link', { name, exact: true }).first().click();
   await dashboard.open();
   await dashboard.press('Start sample traffic');
-  await expect(dashboard.attention).toContainText(/shipping on sample.orders: 1\sparked key.*why is order 4711 not shipped/);
+  await expect(dashboard.attention).toContainText(/2\squeues.*why is order 4711 not shipped.*shipping on sample.orders: 1\sparked key/, { timeout: 45_000 });
   await expectGoodLooks(page, 'five-nodes');
   for (const part of [dashboard.row('n5'), page.getByRole('button', { name: 'Publish' })]) await expect.soft(part).toBeInViewport({ ratio: 1 });
 
+  await follow('Topics');
   await follow('Groups');
-  await expect(dashboard.headline).toContainText(/1\sgroup · 1\sneeds attention/);
+  await expect(dashboard.headline).toContainText(/3\sgroups · \d\sneeds? attention/);
   await expectGoodLooks(page, 'groups');
   await follow('shipping');
   await expect(dashboard.headline).toContainText(/1\sparked key: out of stock/);

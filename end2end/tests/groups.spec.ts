@@ -158,24 +158,6 @@ test('a redriven dead letter is no trouble any more', async ({ cluster, dashboar
   await expect(dashboard.headline).toContainText('jobs wait');
 });
 
-test('a queue shows its counts, its pause and its lost jobs', async ({ cluster, dashboard, page, request }) => {
-  await cluster.startNodes();
-  await expect(async () => expect(await request.put('/api/queues/mail', { data: { paused: true } })).toBeOK()).toPass();
-  await publish(request, 5, () => 'mail');
-  await expect(await request.post('/api/groups/mail/workers/cancel', { data: { offsets: [5] } })).toBeOK();
-  await dashboard.open('/topics/mail');
-  await expect(page.getByRole('img', { name: 'workers: cancelled' })).toHaveCount(1);
-  await expect(page.getByRole('region', { name: 'Settings' })).toContainText(/keep done jobs for\s*1 h/);
-  await dashboard.open('/topics/mail/groups/workers');
-  await expect(dashboard.headline).toHaveText('workers on mail · paused');
-  const counts = page.getByRole('navigation', { name: 'Jobs by state' }).locator('b');
-  await expect(counts).toHaveText(['4', '0', '0', '0', '0', '1', '0']);
-  await expect(await request.patch('/api/topics/mail', { data: { max_records: 3 } })).toBeOK();
-  await expect(counts).toHaveText(['2', '0', '0', '0', '0', '1', '2']);
-  await expect(dashboard.headline).toContainText(/2\slost jobs, paused/);
-  await expectGoodLooks(page, 'queue');
-});
-
 test('a topic with eight groups shows those in trouble first', async ({ cluster, dashboard, page, request }) => {
   const port = cluster.port(await cluster.startNodes());
   await publish(request, 1_000, () => 'orders');

@@ -1,11 +1,11 @@
-//! The line below the headline: what needs a person, or what to do with an empty cluster.
+//! The lines below the headline: the state of the queues, and what needs a person or what to do with an empty cluster.
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use wiber_api::{
     attention::Attention,
     role::UserRole,
-    words::{grouped, roughly},
+    words::{counted, grouped, roughly},
 };
 
 use crate::{
@@ -23,6 +23,8 @@ use crate::{
 };
 
 const SHOWN_ITEMS: usize = 3;
+/// Younger figures are shown without their age.
+const TOLD_AGE_MS: u64 = 10_000;
 
 fn items(attention: &Attention) -> Markup {
     let mut links = attention
@@ -30,7 +32,9 @@ fn items(attention: &Attention) -> Markup {
         .iter()
         .map(|item| markup!("{}. ", anchor(&prefixed(&item.path), &item.text)));
     let first: Markup = links.by_ref().take(SHOWN_ITEMS).collect();
-    let age = attention.age_ms.filter(|ms| *ms >= 10_000 && attention.count > 1);
+    let age = attention
+        .age_ms
+        .filter(|ms| *ms >= TOLD_AGE_MS && attention.count > 1);
     let age = age
         .map(|ms| format!(" (topics and groups as of {} ago)", roughly(ms)))
         .unwrap_or_default();
@@ -42,6 +46,39 @@ fn items(attention: &Attention) -> Markup {
             markup!("<b>Needs attention{age}:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more, age)
         }
     }
+}
+
+/// Returns the text of the link to the queues, and their state.
+fn queues(attention: &Attention) -> (String, Markup) {
+    let Some(all) = attention.queues.filter(|all| all.count > 0) else {
+        let words = if attention.queues.is_some() {
+            "No queue yet"
+        } else {
+            "The queues"
+        };
+        return (words.to_owned(), Markup::default());
+    };
+    let age = attention
+        .age_ms
+        .filter(|ms| *ms >= TOLD_AGE_MS)
+        .map(|ms| format!(", as of {} ago", roughly(ms)));
+    let mut state = markup!(": ");
+    if all.trouble_count > 0 {
+        state.push(&markup!(
+            "<b class=alarm>{} attention</b>; ",
+            counted(all.trouble_count, "needs", "need")
+        ));
+    }
+    if all.paused_count > 0 {
+        state.push(&markup!("{} paused; ", grouped(all.paused_count)));
+    }
+    state.push(&markup!(
+        "{} running, {} waiting{}.",
+        counted(all.jobs.running, "job", "jobs"),
+        grouped(all.jobs.waiting),
+        age.unwrap_or_default()
+    ));
+    (counted(all.count, "queue", "queues"), state)
 }
 
 fn riddle(attention: &Attention) -> String {
@@ -97,9 +134,13 @@ pub(super) fn attention() -> AnyView {
     ];
     view! {
         <div class="to-do">
+            <p class="to-queues">
+                <a href=prefixed("/queues")>{text(move || queues(&known.read()).0)}</a>
+                <span inner_html=shown(move || queues(&known.read()).1)></span>
+            </p>
+            {controls}
             <div class="alarm" inner_html=shown(move || items(&known.read()))></div>
             <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
-            {controls}
         </div>
     }
     .into_any()

@@ -2,6 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::{
+    bidi::isolated,
     service::MessageView,
     words::{NBSP, counted, grouped, millis},
 };
@@ -110,7 +111,7 @@ fn attempt_failure(error: &str) -> String {
 /// Returns the part of `text` that a conversation shows, with an ellipsis; `None` if it shows all of it.
 fn excerpt(text: &str) -> Option<String> {
     let (end, _) = text.char_indices().nth(SHOWN_CHARS)?;
-    Some(format!("{}… ", &text[..end]))
+    Some(format!("{}… ", isolated(&text[..end])))
 }
 
 /// Shows the text of a record. An empty, binary or long record gets a link to the topic's page.

@@ -3,8 +3,11 @@
 use leptos::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use wiber_api::{attention::jobs, board::Handled};
-use wiber_protocol::jobs::JobState;
+use wiber_api::{attention::jobs, board::Handled, words::encoded};
+use wiber_protocol::{
+    job::{JobPage, Steered},
+    jobs::{JobState, MAX_LISTED_JOBS},
+};
 
 use super::Group;
 use crate::{
@@ -34,11 +37,20 @@ pub(super) enum Chosen {
     /// The offset of a job, or of its dead letter.
     One(u64),
     Matching(Filter),
+    /// One job of a queue: the path of its routes, its id and its serial.
+    Job(String, String, Option<u64>),
+    /// The jobs of a queue that a query selects.
+    Jobs {
+        path: String,
+        filter: String,
+        /// Whether the name of the request has their number.
+        is_counted: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Request {
-    /// `run`, `cancel`, `redrive` or `drop`.
+    /// `run`, `cancel`, `redrive` or `drop`. A queue says `retry` for `redrive`.
     pub verb: &'static str,
     pub chosen: Chosen,
     /// The jobs in words, such as "job 7".
@@ -46,10 +58,11 @@ pub(super) struct Request {
 }
 
 /// Returns the verbs for the jobs of a state.
-pub(super) fn verbs(state: JobState) -> &'static [&'static str] {
+pub(super) fn verbs(state: JobState, is_queue: bool) -> &'static [&'static str] {
     match state {
         JobState::Waiting | JobState::Running => &["cancel"],
         JobState::Retrying => &["run", "cancel"],
+        JobState::Dead if is_queue => &["retry", "drop"],
         JobState::Dead => &["redrive", "drop"],
         _ => &[],
     }
@@ -72,14 +85,38 @@ struct Counted {
 /// Jobs that are published or die after `until_ms` are spared, because the user has not seen them.
 pub(super) async fn send(group_path: String, request: Request, until_ms: i64) -> Result<String, ApiError> {
     let (verb, mut all) = (request.verb, Counted::default());
-    let told = |count| match (verb, count) {
+    let told = move |count| match (verb, count) {
         (_, 0) => "Nothing changed: no such job is left.".to_owned(),
         ("run", _) => format!("Made {} due now.", jobs(count)),
         ("redrive", _) => format!("Redrove {}.", jobs(count)),
+        ("retry", _) => format!("Retried {}.", jobs(count)),
         ("drop", _) => format!("Dropped {}.", jobs(count)),
         _ => format!("Cancelled {}.", jobs(count)),
     };
+    let after = |count, error: ApiError| ApiError::new(text_if(count > 0, told(count) + " ") + &error.detail);
+    let steering = if matches!(verb, "cancel" | "drop") {
+        "cancel"
+    } else {
+        "retry"
+    };
+    let verb = if verb == "retry" { "redrive" } else { verb };
     match request.chosen {
+        Chosen::Job(path, id, serial) => {
+            let body = Body::json(&json!({ "id": id, "serial": serial }));
+            all = rest::send("POST", &format!("{path}/{steering}"), Some(body)).await?;
+        }
+        Chosen::Jobs { path, filter, .. } => {
+            let mut position = Some(String::new());
+            while let Some(next) = position {
+                let path = format!("{path}/{steering}?{filter}&until_ms={until_ms}{next}");
+                let step: Steered = rest::send("POST", &path, None)
+                    .await
+                    .map_err(|error| after(all.count, error))?;
+                all.count += step.count;
+                all.skipped += step.skipped;
+                position = step.next.map(|next| format!("&next={}", encoded(&next)));
+            }
+        }
         Chosen::One(offset) => {
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
@@ -104,19 +141,22 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             let (mut body, mut next) = (json!(filter), Some(0));
             body["action"] = if verb == "drop" { "cancel" } else { verb }.into();
             body["until_ms"] = until_ms.into();
-            while let Some(after) = next.filter(|_| !all.more) {
-                body["after"] = after.into();
+            while let Some(position) = next.filter(|_| !all.more) {
+                body["after"] = position.into();
                 let answer =
                     rest::send("POST", &format!("{group_path}/matching"), Some(Body::json(&body))).await;
-                let step: Handled = answer.map_err(|error| {
-                    ApiError::new(text_if(all.count > 0, told(all.count) + " ") + &error.detail)
-                })?;
+                let step: Handled = answer.map_err(|error| after(all.count, error))?;
                 (all.count, all.more, next) = (all.count + step.count, step.is_full, step.next_after);
                 all.outdated += step.outdated;
                 all.skipped += step.skipped;
             }
         }
     }
+    Ok(outcome(&all, told(all.count)))
+}
+
+/// Adds to `told` which jobs were left out.
+fn outcome(all: &Counted, told: String) -> String {
     let left_out = text_if(
         all.outdated > 0,
         format!(
@@ -130,25 +170,35 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             jobs(all.skipped)
         ),
     );
-    Ok(match all {
+    match all {
         Counted { count: 0, .. } if !left_out.is_empty() => left_out.trim_start().to_owned(),
         Counted {
             count: 0, more: true, ..
         } => "The group takes no more jobs at once: redrive later.".to_owned(),
         _ => {
-            told(all.count)
-                + &left_out
+            told + &left_out
                 + &text_if(
                     all.more,
                     " The group takes no more at once: redrive the rest later.",
                 )
         }
-    })
+    }
 }
 
 /// Returns the number of the jobs that match in words. A long search ends early.
-async fn count(group_path: String, filter: Filter, until_ms: i64) -> Result<String, ApiError> {
+async fn count(group_path: String, chosen: Chosen, until_ms: i64) -> Result<String, ApiError> {
     const REQUESTS: usize = 10;
+    let filter = match chosen {
+        Chosen::One(_) | Chosen::Job(..) => return Ok(jobs(1)),
+        Chosen::Jobs { path, filter, .. } => {
+            let page: JobPage = rest::get(&format!(
+                "{path}?{filter}&until_ms={until_ms}&limit={MAX_LISTED_JOBS}"
+            ))
+            .await?;
+            return Ok(text_if(page.next.is_some(), "at least ") + &jobs(page.jobs.len() as u64));
+        }
+        Chosen::Matching(filter) => filter,
+    };
     let (mut body, mut count) = (json!(filter), 0);
     (body["action"], body["until_ms"]) = ("count".into(), until_ms.into());
     for _ in 0..REQUESTS {
@@ -199,14 +249,16 @@ impl Actions {
 
     /// Adds the number of its jobs to the question, if the name of the request has only their filter.
     fn add_count(self, request: &Request, until_ms: i64) {
-        let Chosen::Matching(filter) = &request.chosen else {
-            return;
+        let is_counted = match &request.chosen {
+            Chosen::One(_) | Chosen::Job(..) => true,
+            Chosen::Jobs { is_counted, .. } => *is_counted,
+            Chosen::Matching(filter) => !request.name.starts_with(&format!("all {}", filter.state.word())),
         };
-        if !request.name.starts_with(&format!("all {}", filter.state.word())) {
+        if is_counted {
             return;
         }
         let (counting, request) = (
-            count(self.group.api_path(), filter.clone(), until_ms),
+            count(self.group.api_path(), request.chosen.clone(), until_ms),
             request.clone(),
         );
         leptos::task::spawn_local(async move {

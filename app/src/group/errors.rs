@@ -3,6 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::{
     attention,
+    bidi::isolated,
     board::{ErrorKind, Errors},
     role::UserRole,
     words::grouped,
@@ -12,7 +13,7 @@ use wiber_protocol::jobs::JobState;
 use super::{
     Group,
     actions::{Actions, Chosen, Filter, Request, label, verbs},
-    jobs::{href, near},
+    jobs::href,
 };
 use crate::{
     markup::{Markup, markup},
@@ -22,7 +23,7 @@ use crate::{
     ui::{
         controls::{button, text},
         parts::{paragraph, section, text_if},
-        sheet::{Columns, Row, action, sheet},
+        sheet::{Columns, Row, action, anchor, bdi, sheet},
     },
 };
 
@@ -64,15 +65,12 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
 
 fn row(group: Group, of: &ErrorKind, may_operate: bool) -> Row {
     let lines = states(of).map(|(state, count, after)| {
-        let words = Markup::of(&format!("{} {}", grouped(count), state.word()));
-        let offered = verbs(state).iter().filter(|_| may_operate);
+        let words = format!("{} {}", grouped(count), state.word());
+        let offered = verbs(state, group.is_queue()).iter().filter(|_| may_operate);
         let buttons: Markup = offered.map(|verb| action(label(verb), &format!("all with “{}”", of.text))).collect();
-        markup!("<div class=acts>{} {buttons}</div>", near(&href(group, &filter(of, state), after), &words, &Markup::default()); buttons)
+        markup!("<div class=acts>{} {buttons}</div>", anchor(&href(group, &filter(of, state), after), &words); buttons)
     });
-    (
-        of.kind.clone(),
-        vec![markup!("<bdi>{}</bdi>", of.text), lines.collect()],
-    )
+    (of.kind.clone(), vec![bdi(&of.text), lines.collect()])
 }
 
 pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> AnyView {
@@ -97,8 +95,10 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
         let request = loaded.read(|errors| {
             let of = errors.kinds.iter().find(|of| of.kind == kind)?;
             states(of).find_map(|(state, count, _)| {
-                let verb = verbs(state).iter().find(|verb| label(verb) == pressed)?;
-                let name = format!("{} with “{}”", attention::jobs(count), of.text);
+                let verb = verbs(state, group.is_queue())
+                    .iter()
+                    .find(|verb| label(verb) == pressed)?;
+                let name = format!("{} with “{}”", attention::jobs(count), isolated(&of.text));
                 Some(Request {
                     verb,
                     chosen: Chosen::Matching(filter(of, state)),

@@ -2,10 +2,12 @@
 
 use wiber_api::{
     attention::{backlog, clause, harms, jobs},
+    bidi::isolated,
     words::{counted, grouped, list, roughly},
 };
 use wiber_protocol::{
     group_report::{GroupEventKind, GroupReport, TopicGroups},
+    jobs::QUEUE_GROUP,
     lanes::LaneWait,
     progress::{Harm, Progress},
     settings::Values,
@@ -41,7 +43,11 @@ pub fn trouble(groups: Groups) -> Option<String> {
         let progress = worst.progress();
         Some(format!(
             "{}: {}",
-            worst.group,
+            if worst.group == QUEUE_GROUP {
+                "the queue".to_owned()
+            } else {
+                isolated(&worst.group)
+            },
             clause(*progress.harms.first()?, &progress)
         ))
     })
@@ -100,22 +106,23 @@ pub(super) fn named(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
 fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
     match of.harms.first() {
         Some(Harm::Lost) if causes.limits.is_empty() => {
-            "A time to live, the retention or an earlier limit has deleted them before this group had done them.".to_owned()
+            "A time to live, the retention or an earlier limit has deleted them before they were done.".to_owned()
         }
-        Some(Harm::Lost) => format!("They were deleted before this group had done them. Raise the topic’s limit ({}), or add workers.", causes.limits),
+        Some(Harm::Lost) => format!("They were deleted before they were done. Raise the topic’s limit ({}), or add workers.", causes.limits),
         Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
         Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
         Some(Harm::NoWorker) if of.lacks_worker_for_steps => "Jobs that have steps go only to such a worker. Upgrade the workers’ library.".to_owned(),
         Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
         Some(Harm::NoWorker) => {
-            "No member is connected, and nobody has pulled lately. The jobs wait for the next worker."
+            "No worker is connected, and nobody has pulled lately. The jobs wait for the next worker."
                 .to_owned()
         }
         Some(Harm::Poison) => {
             "The fault is probably in that job: cancel it, or mend its cause and run it now.".to_owned()
         }
         Some(Harm::Parked | Harm::Dead) => {
-            "Mend the cause and redrive the dead jobs, or drop them.".to_owned()
+            let verb = if group.summary.group == QUEUE_GROUP { "retry" } else { "redrive" };
+            format!("Mend the cause and {verb} the dead jobs, or drop them.")
         }
         _ => String::new(),
     }
@@ -163,7 +170,11 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         });
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
-    let next = of.next_attempt_in_ms.filter(|ms| *ms >= 1_000 && !summary.paused);
+    // The jobs that such a headline names get no further attempt.
+    let has_ended = matches!(of.harms.first(), Some(Harm::Dead | Harm::Parked | Harm::Lost));
+    let next = of
+        .next_attempt_in_ms
+        .filter(|ms| *ms >= 1_000 && !summary.paused && !has_ended);
     let left = group
         .events
         .iter()
@@ -187,13 +198,6 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         } else {
             pace(group, &of)
         },
-        text_if(
-            of.sleeping > 0,
-            format!(
-                "The retrying jobs include {} asleep in a wait or a join.",
-                grouped(of.sleeping)
-            ),
-        ),
         text_if(
             of.behind_sleepers > 0,
             counted(of.behind_sleepers, "job waits", "jobs wait") + " for the key of a sleeping job.",

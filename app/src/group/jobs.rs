@@ -4,6 +4,7 @@ use leptos::prelude::*;
 use leptos_router::hooks::{use_location, use_navigate};
 use wiber_api::{
     attention,
+    bidi::isolated,
     board::cause,
     role::UserRole,
     words::{encoded, grouped, roughly},
@@ -18,6 +19,7 @@ use super::{
     Group,
     actions::{Actions, Chosen, Filter, Request, label, verbs},
     editing::editor,
+    tabs::{bar, tab},
 };
 use crate::{
     markup::{Markup, markup},
@@ -27,7 +29,7 @@ use crate::{
     role::may,
     ui::{
         controls::{self, button, named_field, text},
-        parts::{paragraph, parameter, relation, text_if},
+        parts::{paragraph, parameter, text_if},
         sheet::{Columns, Row, action, anchor, sheet},
     },
 };
@@ -36,7 +38,7 @@ const PAGE_JOBS: usize = 10;
 
 const fn columns(time: &'static str) -> [(&'static str, &'static str); 6] {
     [
-        ("nw", "job"),
+        ("nw job-key", "job"),
         ("m job-key", "key"),
         ("job-text", "body and last error"),
         ("num", "attempt"),
@@ -74,13 +76,8 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     )
 }
 
-/// A link within the board, which leaves the page where it is.
-pub(super) fn near(href: &str, content: &Markup, attributes: &Markup) -> Markup {
-    markup!(r#"<a href="{href}" rel="{}" data-noscroll {attributes}>{content}</a>"#, relation(href).unwrap_or_default(); href, content, attributes)
-}
-
 /// Returns the state whose jobs tell most about the group.
-fn telling_state(group: &GroupReport) -> JobState {
+pub(super) fn telling_state(group: &GroupReport) -> JobState {
     let first = match group.summary.progress().harms.first() {
         Some(Harm::Lost) => JobState::Lost,
         Some(Harm::Hung) => JobState::Running,
@@ -119,7 +116,13 @@ fn body_and_error(job: &ListedJob) -> Markup {
     }
 }
 
-fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_operate]: [bool; 2]) -> Row {
+fn row(
+    of: Group,
+    group: &GroupReport,
+    job: &ListedJob,
+    now_ms: i64,
+    [may_publish, may_operate]: [bool; 2],
+) -> Row {
     let name = format!("job {}", grouped(job.offset));
     let span = |ms: i64| roughly(ms.max(0).cast_unsigned());
     let time = match (job.state, job.next_attempt_ms, job.at_ms) {
@@ -134,15 +137,19 @@ fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_oper
         job.attempt > 0,
         grouped(job.attempt) + &text_if(most > 0, format!(" of {}", grouped(most))),
     );
-    let offered = verbs(job.state)
+    let offered = verbs(job.state, of.is_queue())
         .iter()
         .filter(|verb| may_operate && !(job.sleeping && **verb == "run"))
         .map(|verb| label(verb));
-    let offered = offered.chain((may_publish && job.dead_offset.is_some()).then_some("edit"));
+    let offered =
+        offered.chain((may_publish && !of.has_records() && job.dead_offset.is_some()).then_some("edit"));
     let cells = vec![
         anchor(
-            &pages::record(&group.summary.topic, job.offset),
-            &grouped(job.offset),
+            &of.job_href(job.offset),
+            &job.id
+                .clone()
+                .filter(|_| of.has_records())
+                .unwrap_or_else(|| grouped(job.offset)),
         ),
         job.key
             .iter()
@@ -159,20 +166,28 @@ fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_oper
     )
 }
 
-fn tabs(group: Group, filter: Memo<Filter>) -> AnyView {
+pub(super) fn tabs(group: Group, filter: Memo<Filter>) -> AnyView {
     let tabs = JobState::ALL.map(|state| {
         let count = memo(move || group.read(|_, group| count_of(group, state)));
-        let href = memo(move || href(group, &Filter { state, lane: filter.read().lane.clone(), ..Filter::default() }, 0));
-        let is_bad = matches!(state, JobState::Retrying | JobState::Dead | JobState::Lost);
-        let asleep = move || if state == JobState::Retrying { group.read(|_, group| group.summary.progress().sleeping) } else { 0 };
-        view! {
-            <a href=href rel=move || relation(&href.read()) data-noscroll aria-current=move || (filter.read().state == state).then_some("true")>
-                <b class:alarm=move || { is_bad && count.get() > asleep() } class:qq=move || count.get() == 0>{move || grouped(count.get())}</b>
-                " "{state.word()}
-            </a>
-        }
+        let href = memo(move || {
+            href(
+                group,
+                &Filter {
+                    state,
+                    lane: filter.read().lane.clone(),
+                    ..Filter::default()
+                },
+                0,
+            )
+        });
+        tab(
+            state.into(),
+            count,
+            href,
+            memo(move || filter.read().state == state),
+        )
     });
-    view! { <nav class="board-states" aria-label="Jobs by state">{tabs}</nav> }.into_any()
+    bar(tabs.into())
 }
 
 /// The filter's field, and the buttons for all jobs that match.
@@ -197,8 +212,8 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
         if is_filtered() {
             let parts = [
                 text_if(!kind.is_empty(), " with this kind of error"),
-                text_if(!lane.is_empty(), format!(" of the lane {lane}")),
-                text_if(!find.is_empty(), format!(" that contain “{find}”")),
+                text_if(!lane.is_empty(), format!(" of the lane {}", isolated(&lane))),
+                text_if(!find.is_empty(), format!(" that contain “{}”", isolated(&find))),
             ];
             format!("all {} jobs{}", state.word(), parts.concat())
         } else {
@@ -218,7 +233,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
     };
     let buttons = [0, 1].map(|at| {
         let verb = move || {
-            verbs(filter.read().state)
+            verbs(filter.read().state, group.is_queue())
                 .get(at)
                 .copied()
                 .filter(|_| may_operate && is_applied() && has_jobs())
@@ -245,7 +260,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
         let Filter { kind, lane, .. } = filter.get();
         text_if(!is_applied(), "Enter searches. ")
             + &text_if(!kind.is_empty(), "One kind of error. ")
-            + &text_if(!lane.is_empty(), format!("Lane {lane}."))
+            + &text_if(!lane.is_empty(), format!("Lane {}.", isolated(&lane)))
     });
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
@@ -290,17 +305,13 @@ fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> Stri
     }
 }
 
-/// Returns the counts, and the list.
-pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
+/// Returns the filter of the URL.
+pub(super) fn filter(group: Group) -> Memo<Filter> {
     let (search, usual) = (
         use_location().search,
         untrack(|| group.read(|_, group| telling_state(group))),
     );
-    let (rights, edited) = (
-        [UserRole::Publish, UserRole::Operate].map(may),
-        RwSignal::new(None),
-    );
-    let filter = memo(move || {
+    memo(move || {
         let [state, kind, find, lane] =
             ["state", "kind", "find", "lane"].map(|name| parameter(&search.read(), name));
         Filter {
@@ -312,7 +323,12 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             find,
             lane,
         }
-    });
+    })
+}
+
+pub(super) fn list(group: Group, filter: Memo<Filter>, actions: Actions) -> AnyView {
+    let (search, edited) = (use_location().search, RwSignal::new(None));
+    let rights = [UserRole::Publish, UserRole::Operate].map(may);
     let after = memo(move || parameter(&search.read(), "after").parse().unwrap_or(0_u64));
     let list = rest::load::<JobList>(Refresh::Seconds(1), move || {
         let query = href(group, &filter.read(), 0)
@@ -334,10 +350,11 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
         false,
     );
     let rows = memo(move || {
-        group.read(|topic, group| {
+        group.read(|topic, report| {
             list.read(|list| {
                 let jobs = list.jobs.iter().filter(|job| job.state == filter.read().state);
-                jobs.map(|job| row(group, job, topic.at_ms, rights)).collect()
+                jobs.map(|job| row(group, report, job, topic.at_ms, rights))
+                    .collect()
             })
         })
     });
@@ -348,7 +365,7 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
     let act = Callback::new(move |(pressed, key): (String, String)| {
         let offsets: Vec<u64> = key.split(' ').filter_map(|offset| offset.parse().ok()).collect();
         let [offset, chosen] = offsets[..] else { return };
-        match verbs(filter.read().state)
+        match verbs(filter.read().state, group.is_queue())
             .iter()
             .find(|verb| label(verb) == pressed)
         {
@@ -379,7 +396,7 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             }),
         ),
     ];
-    let list = view! {
+    view! {
         <section class="board-jobs" aria-label="Jobs">
             {tools(group, filter, list, actions)}
             {actions.view()}
@@ -387,6 +404,6 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             {move || sheet(columns_of(state.get()), rows, nothing, Some(act))}
             <div class="sheet-form small">{paging}</div>
         </section>
-    };
-    [tabs(group, filter), list.into_any()]
+    }
+    .into_any()
 }

@@ -17,7 +17,7 @@ use super::{
     Group,
     actions::{Actions, Filter},
     headline::named,
-    jobs::{href, near},
+    jobs::href,
     scale::share,
 };
 use crate::{
@@ -27,7 +27,7 @@ use crate::{
     role::may,
     ui::{
         parts::{count_or_none, paragraph, section, span, text_if},
-        sheet::{Columns, Row, action, sheet},
+        sheet::{Columns, Row, action, anchor, sheet},
     },
 };
 
@@ -163,7 +163,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
         let cells = vec![
             markup!(
                 "{} <em>{}</em>",
-                near(&jobs, &markup!("<bdi>{name}</bdi>"; name), &Markup::default()),
+                anchor(&jobs, name),
                 named(&lane.settings.chosen(), |name| name != "paused")
             ),
             window.draw(runs_of(name)),

@@ -1,7 +1,10 @@
 //! The life of a message: what each group has done with it, where it came from, and what it has led to.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, encoded, grouped};
+use wiber_api::{
+    bidi::isolated,
+    words::{counted, encoded, grouped},
+};
 use wiber_protocol::{
     group_report::GroupReport,
     life::{GroupLife, Life, LifeStep, LifeStepKind as Kind},
@@ -36,6 +39,7 @@ fn record(topic: &str, offset: u64) -> Markup {
 
 fn told(step: &LifeStep, group: &GroupReport) -> Markup {
     let (attempt, text) = (step.attempt, step.text.as_deref().unwrap_or_default());
+    let (topic, text) = (text, isolated(text));
     let failed = |words: &str| markup!("<span class=alarm>{words}</span>{}<bdi>{text}</bdi>", if text.is_empty() { "" } else { ": " }; words, text);
     match step.kind {
         Kind::Delivered if group.nats.is_some() => {
@@ -46,7 +50,7 @@ fn told(step: &LifeStep, group: &GroupReport) -> Markup {
             markup!("delivery {attempt}, to member {} <span class=qq>{text}</span>", step.number; attempt, text)
         }
         Kind::Acknowledged => markup!("<span class=committed>acknowledged</span>"),
-        Kind::Produced => markup!("produced {}", record(text, step.number)),
+        Kind::Produced => markup!("produced {}", record(topic, step.number)),
         Kind::Nacked => failed("returned"),
         Kind::Rejected => failed("rejected"),
         Kind::TimedOut => failed("not acknowledged in time"),
@@ -135,7 +139,7 @@ impl Story {
                 (Some(error), _) => markup!("<p class=alarm>The history is not known. {}</p>", error.detail),
                 (None, Some(job)) => markup!(
                     "<p>{} produced it from {}.</p>",
-                    job.group,
+                    isolated(&job.group),
                     record(&job.topic, job.offset)
                 ),
                 (None, None) => Markup::default(),

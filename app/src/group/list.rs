@@ -1,16 +1,20 @@
-//! The page `/groups`: the groups and NATS consumers of all topics, the worst off first, and the schedules.
+//! The page `/groups`: the groups and NATS consumers of all topics, the worst off first.
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
     attention::harms,
+    bidi::isolated,
     role::UserRole,
-    words::{counted, encoded, grouped, per_second},
+    words::{counted, encoded, group_name, grouped, per_second},
 };
-use wiber_protocol::group_report::{GroupList, ListedGroup};
+use wiber_protocol::{
+    group_report::{GroupList, ListedGroup},
+    jobs::QUEUE_GROUP,
+};
 
-use super::{page::dismiss, schedules::schedules};
+use super::page::dismiss;
 use crate::{
     markup::{Markup, markup},
     pages,
@@ -32,7 +36,7 @@ const COLUMNS: Columns = &[
     ("num", "running"),
     ("num", "retrying"),
     ("num", "dead"),
-    ("num", "done"),
+    ("num", "pace"),
     ("num", "workers"),
     ("acts", "actions"),
 ];
@@ -47,11 +51,16 @@ fn api_path(group: &ListedGroup) -> String {
 
 fn row(group: &ListedGroup, may_operate: bool) -> Row {
     let (line, progress) = (&group.summary, group.summary.progress());
-    let (counts, name) = (progress.counts, format!("{} on {}", line.group, line.topic));
+    let (counts, name) = (progress.counts, group_name(&line.topic, &line.group));
+    let title = if line.group == QUEUE_GROUP {
+        format!("queue {}", isolated(&line.topic))
+    } else {
+        line.group.clone()
+    };
     let names = [
         markup!(
             "{}<em>{}</em>",
-            anchor(&pages::group(&line.topic, &line.group), &line.group),
+            anchor(&pages::group(&line.topic, &line.group), &title),
             text_if(line.paused, " paused")
         ),
         anchor(&pages::topic(&line.topic), &line.topic),
@@ -146,6 +155,5 @@ pub fn GroupListPage() -> impl IntoView {
         {stale_note(list.error, memo(move || list.value.read().is_some()))}
         <form class="sheet-form" role="search">{named_field(Some("filter"), "find", "a group or a topic", RwSignal::new(filter.get_untracked()))}</form>
         <div class="sheet-page">{parts}</div>
-        {schedules(move |of| [&of.name, &of.topic].iter().any(|name| name.contains(filter.read().trim())))}
     }
 }

@@ -1,12 +1,12 @@
-//! The board of a group: the page `/topics/:topic/groups/:group`.
+//! The board of a group or a queue: the pages `/topics/:topic/groups/:group` and `/queues/:queue`.
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wiber_api::{board::Errors, role::UserRole};
-use wiber_protocol::progress::Harm;
+use wiber_api::{bidi::isolated, board::Errors, role::UserRole, words::group_name};
+use wiber_protocol::{jobs::QUEUE_GROUP, progress::Harm};
 
 use super::{
     Group, Groups,
@@ -15,27 +15,30 @@ use super::{
     errors,
     events::events,
     headline::{self, Causes, named},
-    jobs::jobs,
+    jobs,
     lanes::lanes,
     members::members,
     moving::position,
     nats,
     parked::parked,
-    schedules::schedules,
+    queue,
     settings::{deletion, settings},
 };
 use crate::{
     api::ApiError,
+    names::NameCharts,
     pages,
     reactive::memo,
     rest::{self, Body, Listing, Loaded, Refresh},
     role::may,
+    schedules::schedules,
     ui::{
         controls::{button, text},
         headline::separator,
-        parts::{Operation, link, paragraph, parameter, span, stale_note, text_if},
+        parts::{Operation, link, paragraph, span, stale_note, text_if},
         title_text,
     },
+    workers::QueueWorkers,
 };
 
 /// The headline has this many characters of an error.
@@ -52,29 +55,35 @@ pub fn GroupPage() -> impl IntoView {
     let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
     let (errors, actions) = (errors::load(group), Actions::new(group));
     // Another group begins with its own list.
-    let shown = memo(move || exists.get().then(|| group.api_path()));
+    let shown = memo(move || exists.get().then(|| (group.api_path(), group.has_records())));
+    let board = move |(_, has_records)| {
+        let parts = if has_records { of_queue } else { of_group };
+        untrack(|| parts(group, errors, actions, deleting))
+    };
     Effect::new(move |_| {
         if exists.get() {
             deleting.result.set(None);
         }
     });
     view! {
-        <Title text=title_text(move || format!("{} on {} · Wiber", name.get(), topic.get())) />
+        <Title text=title_text(move || format!("{} · Wiber", group_name(&topic.get(), &name.get()))) />
         <div class="group-page">
             {lede(group, exists, deleting, errors)}
             {stale_note(group.all.report.error, exists)}
-            {move || shown.get().map(|_| untrack(|| figures(group, errors, actions, deleting)))}
+            {move || shown.get().map(board)}
         </div>
     }
 }
 
-/// Returns the topic and the group of a path. The router's own parameters are decoded twice.
+/// Returns the topic and the group of a path.
 fn names_in(path: &str) -> [String; 2] {
-    let parts: Vec<_> = path.trim_end_matches('/').split('/').collect();
-    let [.., "topics", topic, "groups", group] = parts[..] else {
-        return Default::default();
-    };
-    [topic, group].map(|part| parameter(&format!("={}", part.replace('+', "%2B").replace('&', "%26")), ""))
+    let parts = pages::segments(path);
+    match parts.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["queues", queue] => [queue, QUEUE_GROUP],
+        ["topics", topic, "groups", group] => [topic, group],
+        _ => ["", ""],
+    }
+    .map(str::to_owned)
 }
 
 fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
@@ -98,7 +107,12 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .char_indices()
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
-            Some(text + &text_if(count(&most) < all, ", among other errors"))
+            let has_others = count(&most) < all;
+            // The most common error need not be that of the one job which the headline names.
+            let is_doubtful =
+                worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
+            (count(&most) > 0 && !is_doubtful)
+                .then(|| isolated(&text) + &text_if(has_others, ", among other errors"))
         });
         let limits = listing.read(|listing| {
             let topic = listing
@@ -168,7 +182,7 @@ fn controls(group: Group) -> AnyView {
 }
 
 fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Errors>) -> AnyView {
-    let Groups { topic, report } = group.all;
+    let Groups { topic, report, .. } = group.all;
     let absence = move || {
         if report.error.read().is_some() {
             ("state unknown", "The page keeps trying.")
@@ -183,6 +197,8 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
                     "The topic’s messages stay. A member that joins under this name creates a new group."
                 },
             )
+        } else if group.is_queue() {
+            ("no such queue", "It was deleted, or no program has used it yet.")
         } else if group.is_nats() {
             (
                 "no such consumer",
@@ -211,11 +227,23 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
             absence().1.to_owned()
         }
     });
+    let title = vec![
+        span(
+            "",
+            memo(move || isolated(&if group.is_queue() { topic } else { group.name }.read())),
+        ),
+        span("qq", memo(move || text_if(!group.is_queue(), " on "))),
+        link(
+            "",
+            memo(move || pages::topic(&topic.get())),
+            memo(move || text_if(!group.is_queue(), topic.get())),
+        ),
+    ];
     let problem = memo(move || told.read()[0].clone());
     view! {
         <div class="lede">
             <h1>
-                {group.name}<span class="qq">" on "</span>{link("", memo(move || pages::topic(&topic.get())), topic)}
+                {title}
                 {separator()}{span("alarm", problem)}{span("", state)}
             </h1>
             {controls(group)}
@@ -225,18 +253,55 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
     .into_any()
 }
 
-fn figures(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
+/// The parts of a queue whose jobs have records. Those about offsets are folded away.
+fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
+    let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
+    let below = vec![
+        parked(group, actions),
+        schedules(topic.get(), memo(move || vec![topic.get()])),
+        view! { <NameCharts queue=topic.get() /> }.into_any(),
+        view! { <QueueWorkers queue=topic.get() /> }.into_any(),
+        lanes(group, actions),
+        settings(group),
+    ];
+    let messages = link(
+        "",
+        memo(move || pages::topic(&topic.get())),
+        memo(|| "the messages of a topic".to_owned()),
+    );
+    let inner = vec![
+        charts(group),
+        position(group),
+        members(group),
+        events(group),
+        deletion(group, deleting),
+    ];
+    view! {
+        {states}
+        <div class="board of-queue">{vec![list, errors::errors(group, errors, actions)]}</div>
+        {below}
+        <details class="queue-log">
+            <summary><b>"In the log"</b><i class="small q">" The last hour, offsets and members; moving and deleting."</i></summary>
+            <p>"The jobs are "{messages}", which the group “workers” reads."</p>
+            {inner}
+        </details>
+    }
+    .into_any()
+}
+
+fn of_group(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
     let (left, rules) = if group.is_nats() {
         (vec![nats::pending(group)], nats::settings(group))
     } else {
         (vec![members(group), events(group)], settings(group))
     };
-    let [states, list] = jobs(group, actions);
+    let filter = jobs::filter(group);
+    let (states, list) = (jobs::tabs(group, filter), jobs::list(group, filter, actions));
     let beside = vec![errors::errors(group, errors, actions), charts(group)];
     let below = vec![
         lanes(group, actions),
         parked(group, actions),
-        schedules(move |of| of.topic == group.all.topic.get()),
+        schedules(group.all.topic.get(), memo(Vec::new)),
     ];
     view! {
         {states}

@@ -5,11 +5,11 @@ use wiber_api::{
     role::UserRole,
     words::{encoded, grouped},
 };
-use wiber_protocol::line::RecordDetails;
+use wiber_protocol::{jobs::JobState, line::RecordDetails};
 
 use super::{
     Group,
-    actions::{Actions, Chosen, Request, send},
+    actions::{Actions, Chosen, Request, send, verbs},
     headline::messages,
 };
 use crate::{
@@ -84,6 +84,10 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
 pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
     let may_operate = may(UserRole::Operate);
     let rows: Memo<Vec<Row>> = memo(move || {
+        let (job_href, verb) = (
+            |offset| group.job_href(offset),
+            verbs(JobState::Dead, group.is_queue())[0],
+        );
         group.read(|_, group| {
             let rows = group.parked.iter().map(|parked| {
                 let later = format!(
@@ -95,12 +99,12 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
                 let cells = vec![
                     Markup::of(&parked.key),
                     anchor(
-                        &pages::record(&group.summary.topic, parked.offset),
+                        &job_href(parked.offset),
                         &format!("job {}", grouped(parked.offset)),
                     ),
                     anchor(&later, &messages(parked.waiting)),
                     if may_operate {
-                        action("redrive", &parked.key)
+                        action(verb, &parked.key)
                     } else {
                         Markup::default()
                     },

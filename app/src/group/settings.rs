@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
-use wiber_api::{role::UserRole, words::counted};
+use wiber_api::{bidi::isolated, role::UserRole, words::counted};
 use wiber_protocol::{
     group_report::GroupReport,
     settings::{Field, Share},
@@ -55,7 +55,7 @@ fn rules(config: &GroupConfig) -> String {
         config
             .keys
             .as_ref()
-            .map(|keys| format!(" It reads only the keys “{keys}”."))
+            .map(|keys| format!(" It reads only the keys “{}”.", isolated(keys)))
             .unwrap_or_default(),
         further(
             &config.settings().chosen(),
@@ -70,7 +70,7 @@ fn rules(config: &GroupConfig) -> String {
 pub(super) fn settings(group: Group) -> AnyView {
     let text = group.text(|_, group| {
         format!(
-            "A member must acknowledge within {}. A message is delivered at most {}.{}",
+            "A worker must answer within {}. A job is delivered at most {}.{}",
             setting_ms(group.summary.ack_timeout_ms),
             counted(group.summary.max_deliveries.into(), "time", "times"),
             group.config.as_ref().map(rules).unwrap_or_default()

@@ -1,7 +1,7 @@
 //! The state of one message in each group, as squares and in words.
 
 use leptos::prelude::*;
-use wiber_api::words::counted;
+use wiber_api::{bidi::isolated, words::counted};
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups},
     life::LifeStepKind as Step,
@@ -131,7 +131,7 @@ pub(super) fn summary(topic: &TopicGroups, offset: u64, key: Option<&str>) -> Ve
     if states.len() <= MAX_SQUARES {
         return states
             .into_iter()
-            .zip(topic.groups.iter().map(|group| group.summary.group.clone()))
+            .zip(topic.groups.iter().map(|group| isolated(&group.summary.group)))
             .collect();
     }
     let occurring = State::ALL.into_iter().filter_map(|state| {

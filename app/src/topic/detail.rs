@@ -133,15 +133,26 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
     })
 }
 
+fn job_link(topic: Topic, offset: u64) -> AnyView {
+    let href = memo(move || topic.groups.job_href(offset));
+    crate::ui::parts::link(
+        "btn",
+        href,
+        memo(move || text_if(!href.read().is_empty(), "Open its job")),
+    )
+}
+
 fn message(topic: Topic, composer: Composer, record: Arc<RecordDetails>) -> AnyView {
     let (body, facts) = (body(topic, record.clone()), facts(topic, &record));
     let follow = pages::message(&record.topic, record.offset);
+    let job = job_link(topic, record.offset);
     let redrive = crate::group::redrive_button(&record);
     let again = text_if(!record.ends_key && redrive.is_none(), "Publish again…");
     view! {
         {body}
         {facts}
         <div class="topic-buttons">
+            {job}
             {redrive}
             <a class="btn" href=follow>"Follow it on the timeline"</a>
             {button("btn", again, move || composer.fill(&record))}

@@ -2,6 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::{
+    bidi::isolated,
     preview::header_lines,
     words::{grouped, time_of_day, within},
 };
@@ -31,10 +32,10 @@ pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
             .ends_key
             .then_some(" ends with this tombstone")
             .or(wiber_api::preview::deletes_key(record).then_some(" is deleted by this message"));
-        facts.push(fact("key", (code_link(all, key), ends).into_any()));
+        facts.push(fact("key", (code_link(all, isolated(&key)), ends).into_any()));
     }
     if !record.headers.is_empty() || record.more_headers {
-        facts.push(fact("headers", code(header_lines(record).into())));
+        facts.push(fact("headers", code(isolated(&header_lines(record)).into())));
     }
     facts.push(fact("published", times(topic, record)));
     if let Some(ttl_ms) = record.ttl_ms {

@@ -3,6 +3,7 @@
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_api::{
+    bidi::isolated,
     node_state::ClusterSummary,
     role::UserRole,
     words::{bytes, counted, grouped, per_second},
@@ -18,15 +19,16 @@ use crate::{
     group,
     live::Connection,
     prefix::prefixed,
+    reactive::memo,
     role::may,
-    ui::parts::text_if,
+    ui::parts::{link, text_if},
     ui::{headline::separator, title_text, trend::spark},
 };
 
 pub(super) fn lede(topic: Topic) -> AnyView {
     let name = topic.name.get_value();
     let (family, own) = name.split_at(name.trim_end_matches('.').rfind('.').map_or(0, |dot| dot + 1));
-    let title = format!("{name} · Wiber");
+    let title = format!("{} · Wiber", isolated(&name));
     let state = text(move || match &*topic.details.read() {
         _ if problem(topic).is_some() => String::new(),
         Some(_) if topic.live.paused() => "paused".to_owned(),
@@ -53,18 +55,24 @@ pub(super) fn lede(topic: Topic) -> AnyView {
             text_if(topic.details.read().is_some(), "Settings…")
         }
     });
+    let href = memo(move || topic.groups.queue_href());
+    let queue = link(
+        "",
+        href,
+        memo(move || text_if(!href.read().is_empty(), "Open the queue")),
+    );
     let settings = may(UserRole::Operate)
         .then(|| button("btn", action, move || topic.change.set(Some(Change::Settings))));
     view! {
         <Title text=title_text(move || title.clone()) />
         <div class="lede">
             <h1>
-                <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{family.to_owned()}</span> })}{own.to_owned()}</bdi>
+                <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{isolated(family)}</span> })}{isolated(own)}</bdi>
                 {clause("nw", state)}
                 {clause("alarm", trouble)}
                 {spark(topic.name.get_value())}
             </h1>
-            <div class="actions">{settings}</div>
+            <div class="actions">{queue}{settings}</div>
             <p class="gloss">{gloss}" "<b role="status">{Signal::<String>::from(topic.changed)}</b></p>
         </div>
     }

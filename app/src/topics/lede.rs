@@ -1,7 +1,7 @@
 //! The headline of the list of topics: totals, the worst trouble, and the cluster's limit.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{counted, group_name, grouped};
 
 use super::{List, texts};
 use crate::{
@@ -88,11 +88,14 @@ fn trouble(list: List, name: String) -> AnyView {
         .unwrap_or_default()
     };
     let group = memo(move || told().0);
-    let parts = vec![
-        link("", memo(move || pages::group(&name.get(), &group.get())), group),
-        span("", memo(move || text_if(!group.read().is_empty(), " on "))),
-        link("", memo(move || pages::topic(&name.get())), name),
-        span("", memo(move || told().1)),
-    ];
+    let href = memo(move || match group.get().as_str() {
+        "" => pages::topic(&name.get()),
+        group => pages::group(&name.get(), group),
+    });
+    let title = memo(move || match group.get().as_str() {
+        "" => name.get(),
+        group => group_name(&name.get(), group),
+    });
+    let parts = vec![link("", href, title), span("", memo(move || told().1))];
     view! { <span>{parts}</span> }.into_any()
 }

@@ -1,8 +1,12 @@
 //! The words and the small drawings of the list of topics.
 
-use wiber_api::words::{bytes, compact, counted, duration, grouped, per_second};
+use wiber_api::{
+    bidi::isolated,
+    words::{bytes, compact, counted, duration, grouped, per_second},
+};
 use wiber_protocol::{
     group_report::nats_consumer,
+    jobs::QUEUE_GROUP,
     line::check_topic,
     overview::{Overview, TopicFamily, TopicOrder, TopicRow, TopicTotals},
     pattern::Pattern,
@@ -116,7 +120,7 @@ pub(super) fn note(row: &TopicRow) -> String {
         .details
         .settings
         .as_ref()
-        .map(|settings| settings.description.clone());
+        .map(|settings| isolated(&settings.description));
     joined(vec![
         description.filter(|text| !text.is_empty()),
         row.details.keys.map(|keys| counted(keys, "key", "keys")),
@@ -176,7 +180,11 @@ pub(super) fn lag_label(row: &TopicRow) -> String {
         let others = text_if(row.group_count > 1, format!(" (+{})", row.group_count - 1));
         format!(
             "{} {}{}{others}",
-            group.group,
+            if group.group == QUEUE_GROUP {
+                "the queue".to_owned()
+            } else {
+                isolated(&group.group)
+            },
             compact(group.lag),
             if group.paused {
                 ", paused"

@@ -1,7 +1,10 @@
 //! Small views that several pages share. Their elements stay while their texts change.
 
 use leptos::prelude::*;
-use wiber_api::words::{duration, grouped};
+use wiber_api::{
+    bidi::isolated,
+    words::{duration, grouped},
+};
 
 use crate::{
     api::ApiError,
@@ -19,12 +22,31 @@ pub(crate) fn paragraph(class: &'static str, text: Memo<String>) -> AnyView {
 }
 
 pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) -> AnyView {
-    view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{text}</a> }.into_any()
+    view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{move || isolated(&text.read())}</a> }.into_any()
 }
 
 /// Returns the `rel` of a link. The router would put a wrong URL into the history if a name contains `%`.
 pub(crate) fn relation(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
+}
+
+/// Returns a function that follows a link of `pages`, as a click would.
+pub(crate) fn follower() -> impl Fn(&str) + Clone {
+    let navigate = leptos_router::hooks::use_navigate();
+    move |href| {
+        if relation(href).is_none() || window().location().assign(href).is_err() {
+            let options = leptos_router::NavigateOptions {
+                resolve: false,
+                ..Default::default()
+            };
+            navigate(href, options);
+        }
+    }
+}
+
+/// Markup that is replaced only when it changes, so that a selection or the focus in it stays.
+pub(crate) fn block(class: &'static str, html: Memo<Markup>) -> AnyView {
+    view! { <div class=class inner_html=shown(move || html.get())></div> }.into_any()
 }
 
 /// Returns the value of `name` in a URL's query, or an empty text.
@@ -93,6 +115,9 @@ pub(crate) fn when(live: Live, at_ms: i64, now_ms: i64) -> String {
         days => format!("{days} d ago"),
     }
 }
+
+/// The note for an answer that is marked as `stale`.
+pub(crate) const UNCONFIRMED: &str = "This may be out of date: the node cannot reach a majority.";
 
 /// Says why the loaded figures are missing or old.
 pub(crate) fn stale_note(error: RwSignal<Option<ApiError>>, has_value: Memo<bool>) -> AnyView {

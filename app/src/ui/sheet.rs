@@ -1,6 +1,7 @@
 //! A table whose cells are markup. A cell stays on the page while its content is the same, so it keeps the focus.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
+use wiber_api::bidi::isolated;
 
 use crate::{
     markup::{Markup, markup, shown},
@@ -14,8 +15,13 @@ pub(crate) type Row = (String, Vec<Markup>);
 /// The class and the title of each column.
 pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
+/// A text of users, which cannot reorder its neighbours.
+pub(crate) fn bdi(text: &str) -> Markup {
+    markup!("<bdi>{}</bdi>", isolated(text))
+}
+
 pub(crate) fn anchor(href: &str, text: &str) -> Markup {
-    markup!(r#"<a href="{href}" rel="{}"><bdi>{text}</bdi></a>"#, relation(href).unwrap_or_default(); href, text)
+    markup!(r#"<a href="{href}" rel="{}">{}</a>"#, relation(href).unwrap_or_default(), bdi(text); href)
 }
 
 /// A button that passes `verb` to the table's `act`. `object` completes its name for screen readers.

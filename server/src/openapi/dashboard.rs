@@ -100,6 +100,7 @@ pub(super) fn pages() -> Routes<GatewayState> {
     for page in generate_route_list(App) {
         let name = match page.path() {
             "/topics/{topic}" => Some("topic"),
+            "/queues/{queue}" => Some("queue"),
             "/groups" => Some("group_list"),
             path => path
                 .rsplit('/')

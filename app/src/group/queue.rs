@@ -1,0 +1,197 @@
+//! What the board of a queue has beyond that of a group, once the cluster keeps the records of jobs: nine states, jobs by
+//! id and name, and the settings that differ from the code.
+
+mod address;
+mod list;
+mod tools;
+
+use leptos::prelude::*;
+use leptos_router::hooks::use_location;
+use wiber_api::words::{encoded, roughly};
+use wiber_protocol::{
+    group_report::{GroupReport, TopicGroups},
+    job::JobStatus,
+    jobs::{Difference, Queue},
+    progress::Harm,
+    queue_list::{QueueCounts, QueueRow},
+};
+
+use self::address::Address;
+use super::{
+    Group,
+    actions::Actions,
+    jobs,
+    tabs::{bar, tab},
+};
+use crate::{
+    markup::{Markup, markup, shown},
+    pages,
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+    ui::{
+        parts::{parameter, text_if},
+        sheet::anchor,
+        values::exact_span,
+    },
+};
+
+/// What the parts of a queue's board share.
+#[derive(Clone, Copy)]
+struct Board {
+    group: Group,
+    actions: Actions,
+    counts: Memo<QueueCounts>,
+    address: Memo<Address>,
+}
+
+impl Board {
+    fn href(self, address: &Address) -> String {
+        format!(
+            "{}?{}",
+            pages::queue(&self.group.all.topic.get()),
+            address.query()
+        )
+    }
+}
+
+/// Empty while the router leaves the page.
+fn api_path(group: Group, rest: &str) -> String {
+    let name = group.all.topic.get();
+    text_if(!name.is_empty(), format!("/api/queues/{}{rest}", encoded(&name)))
+}
+
+/// Returns the counts of a report. It needs no majority, but its number of sleepers is a few seconds old.
+fn reported(topic: &TopicGroups, group: &GroupReport) -> QueueCounts {
+    let mut queue = Queue::default();
+    (queue.counts, queue.scheduled) = (group.counts.unwrap_or_default(), topic.delayed);
+    queue.sleeping = group.summary.progress().sleeping.min(queue.counts.retrying);
+    QueueRow::new(queue, None).counts
+}
+
+fn difference(of: &Difference) -> Markup {
+    let in_ms = of.setting.strip_suffix("_ms");
+    let [now, code] = [&of.now, &of.code].map(|value| {
+        let parts = value.split(',').map(|part| match (in_ms, part.trim().parse()) {
+            (Some(_), Ok(ms)) => exact_span(ms),
+            _ => part.to_owned(),
+        });
+        let text = parts.collect::<Vec<_>>().join(", ");
+        match text
+            .split_once('/')
+            .and_then(|(count, ms)| Some((count, ms.parse().ok()?)))
+        {
+            Some((count, ms)) => format!("{count}/{}", exact_span(ms)),
+            None if text.is_empty() => "none".to_owned(),
+            None => text,
+        }
+    });
+    markup!("<p><code>{}</code> is <b>{now}</b>, but the code declares {code}.</p>", in_ms.unwrap_or(&of.setting); now, code)
+}
+
+/// Leads to the job that the headline names by its offset.
+fn named_job(group: &GroupReport) -> Option<Markup> {
+    let of = group.summary.progress();
+    let (offset, words) = match of.harms.first()? {
+        Harm::Hung => (of.longest_job?, "Open the job that has run longest"),
+        Harm::Poison => (of.most_failed_job?, "Open the job that keeps failing"),
+        _ => return None,
+    };
+    Some(markup!(
+        "<p>{}</p>",
+        anchor(&pages::job_at(&group.summary.topic, offset), words)
+    ))
+}
+
+fn notes(group: Group, queue: Loaded<Queue>) -> AnyView {
+    let html = group.drawn(move |_, group| {
+        let of_queue = queue.read(|queue| {
+            let early = queue.kept_ms.map(|ms| {
+                markup!("<p>Ended jobs stay for only {}, because the cluster is at a limit or short of disk space.</p>", roughly(ms))
+            });
+            queue.differs.iter().map(difference).chain(early).collect::<Markup>()
+        });
+        named_job(group).into_iter().chain([of_queue]).collect()
+    });
+    view! { <div class="queue-notes" inner_html=shown(move || html.get())></div> }.into_any()
+}
+
+/// Returns the counts with the notes above them, and the list.
+pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
+    let queue = rest::load::<Queue>(Refresh::Seconds(1), move || api_path(group, ""));
+    Effect::watch(
+        move || actions.ended.track(),
+        move |(), _, _| queue.reload(),
+        false,
+    );
+    let counts = memo(move || {
+        let current = queue.value.get().filter(|_| queue.error.read().is_none());
+        current.map_or_else(|| group.read(reported), |queue| QueueRow::new(queue, None).counts)
+    });
+    // A queue without trouble begins with its newest jobs in all states.
+    let usual = untrack(|| {
+        let telling =
+            group.read(|_, group| group.summary.is_in_trouble().then(|| jobs::telling_state(group)));
+        telling
+            .map(JobStatus::from)
+            .filter(|state| counts.read().of(*state) > 0)
+    });
+    let search = use_location().search;
+    let address = memo(move || Address::parse(&search.read(), usual));
+    let board = Board {
+        group,
+        actions,
+        counts,
+        address,
+    };
+    let lane = memo(move || parameter(&search.read(), "lane"));
+    let tabs = JobStatus::ALL.iter().map(|&state| {
+        let href = memo(move || {
+            let name = address.read().name.clone();
+            let keeps_lane = state.state().is_some() && !lane.read().is_empty();
+            board.href(&Address {
+                state: Some(state),
+                name,
+                ..Address::default()
+            }) + &text_if(keeps_lane, format!("&lane={}", encoded(&lane.read())))
+        });
+        tab(
+            state,
+            memo(move || counts.read().of(state)),
+            href,
+            memo(move || address.read().state == Some(state)),
+        )
+    });
+    // Only the group's list knows lanes and kinds of errors.
+    let is_of_group = memo(move || !lane.read().is_empty() || !parameter(&search.read(), "kind").is_empty());
+    let list = move || {
+        if is_of_group.get() {
+            untrack(|| jobs::list(group, jobs::filter(group), actions))
+        } else {
+            untrack(|| list::list(board))
+        }
+    };
+    [
+        vec![notes(group, queue), bar(tabs.collect())].into_any(),
+        list.into_any(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_has_times_in_their_units() {
+        let told = |texts: [&str; 3]| {
+            let mut of = Difference::default();
+            [of.setting, of.now, of.code] = texts.map(str::to_owned);
+            difference(&of)
+        };
+        assert!(
+            told(["backoff_ms", "1000,60000", "500"])
+                .contains("backoff</code> is <b>1 s, 1 min</b>, but the code declares 500 ms.")
+        );
+        assert!(told(["rate", "3/60000", ""]).contains("<b>3/1 min</b>, but the code declares none."));
+        assert!(told(["max_deliveries", "1000", "3"]).contains("<b>1000</b>"));
+    }
+}

@@ -1,0 +1,82 @@
+//! Which jobs of a queue are listed. The page's URL and the gateway's routes have the same parameters.
+
+use wiber_api::{bidi::isolated, words::encoded};
+use wiber_protocol::job::JobStatus;
+
+use crate::ui::parts::{parameter, text_if};
+
+/// An empty text selects all jobs.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Address {
+    /// `None` stands for all states.
+    pub state: Option<JobStatus>,
+    pub name: String,
+    pub find: String,
+    /// Where the page begins.
+    pub next: String,
+}
+
+impl Address {
+    /// An empty query selects the `usual` state.
+    pub(super) fn parse(query: &str, usual: Option<JobStatus>) -> Self {
+        let [state, name, find, next] = ["state", "name", "find", "next"].map(|key| parameter(query, key));
+        Self {
+            state: if query.is_empty() {
+                usual
+            } else {
+                JobStatus::named(&state)
+            },
+            name,
+            find,
+            next,
+        }
+    }
+
+    pub(super) fn word(&self) -> &'static str {
+        self.state.map_or("all", JobStatus::word)
+    }
+
+    /// Returns the query of the page.
+    pub(super) fn query(&self) -> String {
+        self.with_state(self.word())
+    }
+
+    /// Returns the query of a request.
+    pub(super) fn filter(&self) -> String {
+        self.with_state(self.state.map_or("", JobStatus::word))
+    }
+
+    fn with_state(&self, state: &str) -> String {
+        let pairs = [
+            ("state", state),
+            ("name", &self.name),
+            ("find", &self.find),
+            ("next", &self.next),
+        ];
+        let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+        let pairs: Vec<_> = given
+            .map(|(key, value)| format!("{key}={}", encoded(value)))
+            .collect();
+        pairs.join("&")
+    }
+
+    pub(super) fn at(&self, next: &str) -> Self {
+        Self {
+            next: next.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn is_filtered(&self) -> bool {
+        !self.name.is_empty() || !self.find.is_empty()
+    }
+
+    /// Returns the conditions besides the state, as words that follow "jobs".
+    pub(super) fn conditions(&self) -> String {
+        text_if(!self.name.is_empty(), format!(" named {}", isolated(&self.name)))
+            + &text_if(
+                !self.find.is_empty(),
+                format!(" that contain “{}”", isolated(&self.find)),
+            )
+    }
+}

@@ -1,0 +1,132 @@
+//! The jobs of a queue that the URL selects, newest first.
+
+use leptos::prelude::*;
+use wiber_api::{bidi::isolated, role::UserRole};
+use wiber_protocol::job::{JobPage, JobRecord, JobStatus};
+
+use super::{
+    Board, api_path,
+    tools::{tools, verbs},
+};
+use crate::{
+    group::actions::{Chosen, Request, label},
+    job_table::{Listed, table},
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+    role::may,
+    ui::{
+        controls::{link, text},
+        parts::{paragraph, text_if},
+        sheet::action,
+    },
+};
+
+const PAGE_JOBS: usize = 10;
+
+fn name_of(job: &JobRecord) -> String {
+    format!("job {}", isolated(&job.id))
+}
+
+/// Loads a page. While a long search has found nothing, it goes on by itself.
+fn load(board: Board) -> Loaded<JobPage> {
+    // The address that is searched, and how far it has had no match.
+    let passed = RwSignal::new(None::<(super::Address, String)>);
+    let page = rest::load::<JobPage>(Refresh::Seconds(2), move || {
+        let address = board.address.get();
+        let further = passed.get().filter(|(of, _)| *of == address);
+        let address = further.map_or(address, |(of, next)| of.at(&next));
+        api_path(
+            board.group,
+            &format!("/jobs?limit={PAGE_JOBS}&{}", address.filter()),
+        )
+    });
+    Effect::new(move |_| {
+        if let Some(next) = page.read(|page| page.next.clone().filter(|_| page.jobs.is_empty())) {
+            passed.set(Some((board.address.get_untracked(), next)));
+        }
+    });
+    Effect::watch(
+        move || (board.actions.ended.track(), board.address.track()),
+        move |_, _, _| {
+            passed.set(None);
+            page.reload();
+        },
+        false,
+    );
+    page
+}
+
+fn nothing(board: Board, page: Loaded<JobPage>) -> String {
+    let (address, counts) = (board.address.get(), board.counts.get());
+    let is_counted = |state: &JobStatus| address.state.is_none_or(|of| of == *state) && counts.of(*state) > 0;
+    let has_ended_jobs = JobStatus::ALL
+        .iter()
+        .any(|state| state.has_ended() && is_counted(state));
+    match (&*page.value.read(), address.state) {
+        _ if page.error.read().is_some() => "The jobs cannot be listed now.".to_owned(),
+        (None, _) => "Asking the cluster.".to_owned(),
+        (Some(page), _) if !page.jobs.is_empty() => "Asking the cluster.".to_owned(),
+        (Some(page), _) if page.next.is_some() => "None so far. Searching older jobs.".to_owned(),
+        _ if !address.next.is_empty() => "No older job matches.".to_owned(),
+        (_, state) if address.is_filtered() => {
+            format!(
+                "There are no {} jobs{}.",
+                state.map_or("stored", JobStatus::word),
+                address.conditions()
+            )
+        }
+        _ if has_ended_jobs => "The ended jobs are counted, but no longer stored.".to_owned(),
+        (_, Some(state)) => format!("No job is {}.", state.word()),
+        (_, None) => "This queue has had no job yet.".to_owned(),
+    }
+}
+
+pub(super) fn list(board: Board) -> AnyView {
+    let (page, may_operate) = (load(board), may(UserRole::Operate));
+    let listed = move |job: &JobRecord| {
+        let offered = verbs(job.state).iter().filter(|_| may_operate);
+        Listed {
+            more: offered.map(|verb| action(label(verb), &name_of(job))).collect(),
+            ..Listed::new(board.group.all.topic.get(), job.clone())
+        }
+    };
+    let jobs: Memo<Vec<Listed>> = memo(move || {
+        // The answer for the previous tab stays until the next one arrives.
+        let state = board.address.read().state;
+        let is_wanted = |job: &&JobRecord| state.is_none_or(|state| state == job.state);
+        page.read(|page| page.jobs.iter().filter(is_wanted).map(listed).collect())
+    });
+    let act = Callback::new(move |(pressed, Listed { job, .. }): (String, Listed)| {
+        if let Some(verb) = verbs(job.state).iter().find(|verb| label(verb) == pressed) {
+            board.actions.request(Request {
+                verb,
+                name: name_of(&job),
+                chosen: Chosen::Job(api_path(board.group, "/job"), job.id, job.serial),
+            });
+        }
+    });
+    let from = move |next: &str| board.href(&board.address.read().at(next));
+    let paging = vec![
+        link(
+            "newest jobs",
+            text(move || text_if(!board.address.read().next.is_empty(), from(""))),
+        ),
+        link(
+            "older jobs",
+            text(move || {
+                page.read(|page| page.next.as_deref().map(from))
+                    .unwrap_or_default()
+            }),
+        ),
+        paragraph(
+            "alarm",
+            memo(move || page.error.get().map(|error| error.detail).unwrap_or_default()),
+        ),
+    ];
+    let parts = vec![
+        tools(board, memo(move || !jobs.read().is_empty())),
+        board.actions.view(),
+        table(jobs, false, memo(move || nothing(board, page)), Some(act)),
+    ];
+    view! { <section class="board-jobs" aria-label="Jobs">{parts}<div class="sheet-form small">{paging}</div></section> }.into_any()
+}

@@ -1,0 +1,133 @@
+//! The filter above a queue's jobs, and the buttons for all jobs that match it.
+
+use leptos::prelude::*;
+use leptos_router::hooks::use_navigate;
+use wiber_api::{bidi::isolated, role::UserRole, words::grouped};
+use wiber_protocol::{job::JobStatus, jobs::JobState};
+
+use super::{Address, Board, api_path};
+use crate::{
+    group::actions::{self, Chosen, Filter, Request, label},
+    pages,
+    reactive::memo,
+    role::may,
+    ui::{
+        controls::{button, link, named_field, text},
+        parts::{span, text_if},
+    },
+};
+
+pub(super) fn verbs(state: JobStatus) -> &'static [&'static str] {
+    match state.state() {
+        Some(state) => actions::verbs(state, true),
+        None if state == JobStatus::Delayed => &["run", "cancel"],
+        None => &["cancel"],
+    }
+}
+
+/// Returns the request of the button at `place`, if the listed jobs have such a button.
+fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
+    let address = board.address.get();
+    let state = address.state?;
+    let name = if address.is_filtered() {
+        has_jobs.then(|| format!("all {} jobs{}", state.word(), address.conditions()))?
+    } else {
+        let count = board.counts.read().of(state);
+        (count > 0).then(|| format!("all {} {}", grouped(count), state.word()))?
+    };
+    // The group also knows the dead jobs whose records have gone.
+    let chosen = if state == JobStatus::Dead && !address.is_filtered() {
+        Chosen::Matching(Filter {
+            state: JobState::Dead,
+            ..Filter::default()
+        })
+    } else {
+        Chosen::Jobs {
+            path: api_path(board.group, "/jobs"),
+            filter: address.at("").filter(),
+            is_counted: !address.is_filtered(),
+        }
+    };
+    Some(Request {
+        verb: verbs(state).get(place)?,
+        chosen,
+        name,
+    })
+}
+
+pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
+    let Board { address, actions, .. } = board;
+    let (typed, navigate) = (RwSignal::new(address.get_untracked().find), use_navigate());
+    Effect::new(move |_| {
+        typed.set(address.get().find);
+        actions.withdraw();
+    });
+    // The buttons must not seem to mean a text that is only typed.
+    let is_applied = move || typed.read().trim() == address.read().find.trim();
+    let remark = memo(move || {
+        let Address { state, name, .. } = address.get();
+        text_if(!is_applied(), "Enter searches. ")
+            + &text_if(state.is_none(), "All states, newest first. ")
+            + &text_if(!name.is_empty(), format!("Named {}.", isolated(&name)))
+    });
+    let unfiltered = text(move || {
+        let address = address.get();
+        text_if(
+            address.is_filtered(),
+            board.href(&Address {
+                state: address.state,
+                ..Address::default()
+            }),
+        )
+    });
+    let anywhere = text(move || {
+        let address = address.read().at("");
+        text_if(
+            address.state.is_some(),
+            board.href(&Address {
+                state: None,
+                ..address
+            }),
+        )
+    });
+    let mut parts = Vec::from_iter(
+        may(UserRole::Publish)
+            .then(|| named_field(Some("find"), "find", "id, name, key, data or error", typed)),
+    );
+    parts.extend([
+        span("q", remark),
+        link("clear the filter", unfiltered),
+        link("all states", anywhere),
+    ]);
+    if may(UserRole::Operate) {
+        parts.extend([0, 1].map(|place| {
+            let offered = move || request(board, place, has_jobs.get()).filter(|_| is_applied());
+            let words = text(move || {
+                offered()
+                    .map(|of| format!("{}: {}", label(of.verb), of.name))
+                    .unwrap_or_default()
+            });
+            button("word for-all", words, move || {
+                if let Some(request) = offered() {
+                    actions.request(request);
+                }
+            })
+        }));
+    }
+    let submit = move |event: leptos::ev::SubmitEvent| {
+        event.prevent_default();
+        let wanted = Address {
+            find: typed.get().trim().to_owned(),
+            ..address.get().at("")
+        };
+        navigate(&board.href(&wanted), pages::in_place());
+    };
+    view! {
+        <form class="sheet-form small" role="search" on:submit=submit>
+            <input type="hidden" name="state" value=text(move || address.read().word().to_owned()) />
+            <input type="hidden" name="name" value=text(move || address.get().name) />
+            {parts}
+        </form>
+    }
+    .into_any()
+}

@@ -1,0 +1,26 @@
+//! The counts of jobs by state. Each leads to the list of its state.
+
+use leptos::prelude::*;
+use wiber_api::words::grouped;
+use wiber_protocol::job::JobStatus;
+
+use crate::ui::parts::relation;
+
+/// Returns whether a count of jobs in this state is bad news.
+pub(crate) fn is_bad(state: JobStatus) -> bool {
+    matches!(state, JobStatus::Retrying | JobStatus::Dead | JobStatus::Lost)
+}
+
+pub(super) fn tab(state: JobStatus, count: Memo<u64>, href: Memo<String>, is_current: Memo<bool>) -> AnyView {
+    view! {
+        <a href=href rel=move || relation(&href.read()) data-noscroll aria-current=move || is_current.get().then_some("true")>
+            <b class:alarm=move || { is_bad(state) && count.get() > 0 } class:qq=move || count.get() == 0>{move || grouped(count.get())}</b>
+            " "{state.word()}
+        </a>
+    }
+    .into_any()
+}
+
+pub(super) fn bar(tabs: Vec<AnyView>) -> AnyView {
+    view! { <nav class="board-states" aria-label="Jobs by state">{tabs}</nav> }.into_any()
+}
