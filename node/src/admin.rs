@@ -10,6 +10,7 @@
 //! /topics   an overview of the topics
 //! /groups   the consumer groups of a topic, with their members
 //! /group-list  the groups of all topics
+//! /queue-list  all queues, with their counts
 //! /progress how the 100 worst off or busiest groups get on
 //! /life     what the groups have done with one message
 //! /clients  who is connected
@@ -146,6 +147,7 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/topics", get(topics::overview))
         .route("/groups", get(topics::groups))
         .route("/group-list", get(topics::group_list))
+        .route("/queue-list", get(topics::queue_list))
         .route("/progress", get(topics::progress))
         .route("/life", get(topics::life))
         .route("/faults/allow", post(faults::allow))

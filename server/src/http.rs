@@ -19,13 +19,16 @@ mod functions;
 mod groups;
 mod headers;
 mod inspect;
+mod job_search;
 mod jobs;
 mod keys;
 mod lanes;
 mod large_head;
 mod listing;
+mod looking;
 mod message;
 mod monitoring;
+mod outage;
 mod overview;
 mod page;
 mod page_data;
@@ -99,6 +102,7 @@ pub(crate) fn router(
         .merge(board::routes(gateway.clone()))
         .merge(queues::routes())
         .merge(queue_jobs::routes())
+        .merge(job_search::routes(gateway.clone()))
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())

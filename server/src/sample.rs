@@ -1,5 +1,7 @@
 //! Sample traffic for an empty cluster: a shop with two workers, a customer who orders in bursts, and a quiet one. Order 4711
-//! fails until somebody restocks its item, and holds up the later orders of its store.
+//! fails until somebody restocks its item, and holds up the later orders of its store. [`billing`] adds two queues.
+
+mod billing;
 
 use std::{
     sync::{
@@ -81,6 +83,7 @@ impl Sample {
         let ends = stop.clone().drop_guard();
         self.is_shipped.store(false, Ordering::Relaxed);
         prepare(client).await?;
+        let has_queues = Box::pin(billing::prepare(client)).await?;
         let (client, is_shipped) = (client.clone(), self.is_shipped.clone());
         tokio::spawn(async move {
             let (_turn, _ends) = (turn, ends);
@@ -96,7 +99,12 @@ impl Sample {
                 }
                 stop.cancel();
             };
-            tokio::join!(workers, order(&client, &stop));
+            let queues = async {
+                if has_queues && let Err(error) = billing::run(&client, &stop).await {
+                    tracing::warn!("a worker of the sample queues has failed: {error}");
+                }
+            };
+            tokio::join!(workers, queues, order(&client, &stop));
         });
         Ok(())
     }
@@ -116,6 +124,16 @@ fn is_marked(topic: &wiber_client::TopicDetails) -> bool {
 }
 
 async fn delete(client: &Client) -> anyhow::Result<()> {
+    for queue in billing::QUEUES {
+        if client.topic(queue).await?.as_ref().is_some_and(is_marked) {
+            for name in billing::companions(queue) {
+                if client.topic(&name).await?.is_some() {
+                    client.delete_topic(&name).await?;
+                }
+            }
+            client.delete_topic(queue).await?;
+        }
+    }
     for name in TOPICS.iter().rev() {
         if client.topic(name).await?.as_ref().is_some_and(is_marked) {
             client.delete_topic(name).await?;
@@ -125,13 +143,19 @@ async fn delete(client: &Client) -> anyhow::Result<()> {
 }
 
 async fn prepare(client: &Client) -> anyhow::Result<()> {
-    for name in TOPICS {
+    for name in TOPICS.into_iter().chain(billing::QUEUES) {
         ensure!(
             client.topic(name).await?.as_ref().is_none_or(is_marked),
             "the topic {name} exists and is no sample; delete it first"
         );
     }
     delete(client).await?;
+    for name in billing::QUEUES.into_iter().flat_map(billing::companions) {
+        ensure!(
+            client.topic(&name).await?.is_none(),
+            "the topic {name} exists and is no sample; delete it first"
+        );
+    }
     for name in TOPICS {
         let settings = TopicSettings {
             description: MARK.to_owned(),

@@ -55,6 +55,11 @@ pub enum Forbidden {
         stream: String,
         granted: String,
     },
+    /// The user has no right at all for a queue that it declares, and may not learn whether that exists.
+    #[error(
+        "forbidden: the user {user} lacks the right `publish` or `subscribe` for {queue} in cluster.yaml; only creating or changing a queue needs `manage`"
+    )]
+    Queue { user: String, queue: String },
     #[error("forbidden: the user {user} needs {needed} in cluster.yaml")]
     Cluster { user: String, needed: &'static str },
 }

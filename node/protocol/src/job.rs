@@ -2,12 +2,18 @@
 //!
 //! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
 
+mod cause;
+mod figures;
+mod scan;
 mod steps;
+mod workers;
+
+use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize};
 
-pub use self::steps::*;
+pub use self::{cause::*, figures::*, scan::*, steps::*, workers::*};
 use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the records of jobs.
@@ -199,6 +205,9 @@ pub struct Attempt {
     pub worker: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_version: Option<String>,
+    /// The machine of the worker, if it has told that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker_host: Option<String>,
     pub started_ms: i64,
     /// `null` while the attempt runs, like `outcome`.
     pub ended_ms: Option<i64>,
@@ -211,7 +220,8 @@ pub struct Attempt {
 
 /// All that the cluster knows of a job. Times are milliseconds since the Unix epoch.
 ///
-/// In a list, `text`, `result` and `error` are cut to 200 characters, binary values are left out, and the attempts lack their errors.
+/// In a list, `error` is only the line with the cause. It is cut to 200 characters, like `text` and `result`.
+/// There, binary values are left out, and the attempts lack their errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -279,6 +289,9 @@ pub struct JobRecord {
     pub steps: Vec<JobStep>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentJob>,
+    /// The headers that the job's producer has added.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// Says why a job with steps does not get on, for example because the queue of its children has no worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
@@ -295,8 +308,12 @@ pub struct JobFilter {
     pub find: Option<String>,
     /// The job was enqueued at this time or later, in milliseconds since the Unix epoch.
     pub since_ms: Option<u64>,
+    /// The job was enqueued at this time or earlier. A dead job must also have died by then.
+    pub until_ms: Option<u64>,
     /// The `next` of the previous answer.
     pub next: Option<String>,
+    /// Looks at no more jobs than this, but at least at one, and answers with a [`JobPage::scan`].
+    pub visits: Option<u64>,
 }
 
 /// Some jobs of a queue, newest first.
@@ -307,6 +324,10 @@ pub struct JobPage {
     pub jobs: Vec<JobRecord>,
     /// Continues the search. It is `null` only if the search has reached the oldest job, so a page can be empty and have a `next`.
     pub next: Option<String>,
+    /// Present if the filter has `visits`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub scan: Option<JobScan>,
 }
 
 /// What a person can do with jobs.
@@ -340,6 +361,8 @@ pub struct Steered {
 pub struct WorkerInfo {
     pub name: String,
     pub version: Option<String>,
+    /// The machine on which the worker runs.
+    pub host: Option<String>,
     /// The names of the queue's schedules that the worker declares.
     pub schedules: Vec<String>,
     /// Whether the worker skips stored steps. Only then does it get jobs that have some.

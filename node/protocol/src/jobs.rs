@@ -181,6 +181,9 @@ pub struct ListedJob {
     pub attempt: u64,
     /// The last error that a worker has reported.
     pub error: Option<String>,
+    /// The line of the error that names the cause. It is present only if the job's record knows better than `error`, which may be cut.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
     pub next_attempt_ms: Option<i64>,
     /// For a running job, the address or else the node of its member, or `pull`.
@@ -274,6 +277,9 @@ pub struct Queue {
     /// How many of the retrying jobs only sleep in a wait or a join.
     #[serde(default)]
     pub sleeping: u64,
+    /// The jobs that were cancelled or replaced while they were delayed, from log format 5 on. `counts` lacks them.
+    #[serde(default)]
+    pub cancelled_delayed: u64,
     /// The settings that were changed since the code of a program declared them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Difference>,

@@ -31,6 +31,7 @@ pub mod pattern;
 pub mod probe;
 pub mod progress;
 pub mod quantity;
+pub mod queue_list;
 pub mod record;
 pub mod reorder;
 pub mod restore;

@@ -7,6 +7,7 @@ use wiber_protocol::{
     group_report::{GroupList, GroupSummary, TopicGroups},
     life::Life,
     overview::{Overview, OverviewQuery},
+    queue_list::{QueueList, QueueQuery},
 };
 
 use super::login::Monitor;
@@ -53,6 +54,13 @@ pub(super) async fn group_list(
     Query(query): Query<OverviewQuery>,
 ) -> Answer<GroupList> {
     answer(report.group_list(&query.filter).await)
+}
+
+pub(super) async fn queue_list(
+    Monitor(report): Monitor,
+    Query(query): Query<QueueQuery>,
+) -> Answer<QueueList> {
+    answer(report.queue_list(&query).await)
 }
 
 pub(super) async fn progress(Monitor(report): Monitor) -> Json<Vec<GroupSummary>> {

@@ -83,11 +83,11 @@ pub use index::{
     EntryAt, EntryNote, Index, Job, NoteAt, Position, SealedSegment, SegmentTables, StateLimits, Tables,
 };
 pub use invariant::{Invariant, Violation};
-pub use jobs::{JobNews, Jobs, Signal, StoredResult};
+pub use jobs::{HISTOGRAM_BOUNDS_MS, JobNews, Jobs, NameTotals, Signal, StoredResult};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use read::{
     find::Found,
-    jobs::{JobData, JobView, SearchPosition},
+    jobs::{Glance, JobData, JobView, QueueTotals, SearchPosition, SearchStep},
     listing::Rate,
     matching::{MAX_CANDIDATES, Matched, Matching},
     selection::{Query, Selection, Start, selection_steps},
@@ -277,6 +277,7 @@ impl State {
         }
         self.follow_consumption();
         self.delete_unused_notes();
+        self.jobs.figures.remove_idle(self.clock_ms);
         self.topics.consumed.clear();
         if !self.is_walking() {
             self.debug_check(self.next_index());

@@ -5,10 +5,14 @@ use wiber_protocol::{
     group_report::GroupList,
     overview::Overview,
     progress::{Harm, Progress},
+    queue_list::QueueTotals,
     status::{Outlook, Verdict},
 };
 
-use crate::words::{counted, encoded, grouped, roughly};
+use crate::{
+    bidi::isolated,
+    words::{counted, encoded, group_name, grouped, roughly},
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -19,6 +23,9 @@ pub struct Attention {
     pub count: u64,
     /// If the topics and groups cannot be judged now, the age of their items in milliseconds.
     pub age_ms: Option<u64>,
+    /// The sums of all queues, if they are known. They are as old as the items.
+    #[serde(default)]
+    pub queues: Option<QueueTotals>,
     /// Whether the cluster is known to have no topic.
     pub is_empty: bool,
     /// Whether the topics of the sample traffic exist.
@@ -68,11 +75,14 @@ impl Attention {
             let more = all.saturating_sub(listed as u64);
             (more > 0).then(|| AttentionItem::new(counted(more, one, many), path))
         };
-        let of_topics = full
-            .iter()
-            .map(|name| AttentionItem::new(format!("{name} is full"), format!("/topics/{}", encoded(name))));
+        let of_topics = full.iter().map(|name| {
+            AttentionItem::new(
+                format!("{} is full", isolated(name)),
+                format!("/topics/{}", encoded(name)),
+            )
+        });
         let of_groups = harmed.iter().map(|of| AttentionItem {
-            text: format!("{} on {}: {}", of.group, of.topic, harms(&of.progress())),
+            text: format!("{}: {}", group_name(&of.topic, &of.group), harms(&of.progress())),
             path: format!("/topics/{}/groups/{}", encoded(&of.topic), encoded(&of.group)),
             harms: of
                 .progress()
@@ -185,6 +195,21 @@ mod tests {
     use wiber_protocol::group_report::ListedGroup;
 
     use super::*;
+
+    #[test]
+    fn a_queue_has_its_own_name_and_no_name_reorders_a_sentence() {
+        for (topic, name, expected) in [
+            ("mails", "workers", "mails: 2"),
+            ("דואר", "workers", "\u{2068}דואר\u{2069}: 2"),
+            ("a\u{202e}", "\u{2067}g", "�g on a�: 2"),
+        ] {
+            let mut groups = GroupList::default();
+            let line = &mut groups.groups.push_mut(ListedGroup::default()).summary.line;
+            (line.topic, line.group, line.dead_letters) = (topic.into(), name.into(), 2);
+            let text = &Attention::of(&Overview::default(), &groups).items[0].text;
+            assert!(text.starts_with(expected), "{text}");
+        }
+    }
 
     #[test]
     fn the_count_includes_what_is_not_listed() {

@@ -3,7 +3,10 @@
 use std::hash::{Hash as _, Hasher as _};
 
 use serde::{Deserialize, Serialize};
-use wiber_protocol::jobs::{JobState, ListedJob};
+use wiber_protocol::{
+    job::error_headline,
+    jobs::{JobState, ListedJob},
+};
 
 /// A kind has at most this many characters.
 const KIND_CHARS: usize = 160;
@@ -66,10 +69,17 @@ pub struct Handled {
 }
 
 /// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
-pub fn cause(job: &ListedJob) -> &str {
+pub fn cause(job: &ListedJob) -> String {
+    let error = job
+        .cause
+        .as_ref()
+        .or(job.error.as_ref())
+        .map(|error| cause_line(error, None));
     // The error of an earlier attempt says nothing about one that got no answer.
-    let error = job.error.as_deref().and_then(cause_line);
-    match (job.reason.as_deref(), error) {
+    let cause = match (
+        job.reason.as_deref(),
+        error.as_deref().filter(|line| !line.is_empty()),
+    ) {
         _ if job.sleeping => "sleeps in a wait or a join",
         (Some("deferred"), _) => "deferred by its worker",
         (Some("ack_timeout"), _) => "no answer within the timeout",
@@ -79,29 +89,13 @@ pub fn cause(job: &ListedJob) -> &str {
         (Some("reject"), None) => "rejected without an error text",
         _ if matches!(job.state, JobState::Retrying | JobState::Dead) => "not acknowledged",
         _ => "",
-    }
+    };
+    cause.to_owned()
 }
 
-/// Python ends a traceback with the cause and JavaScript begins with it, and both indent the rest.
-fn cause_line(error: &str) -> Option<&str> {
-    let lines = error.lines().filter(|line| line.contains(char::is_alphanumeric));
-    let mut lines = lines.map(|line| line.trim_start().strip_prefix("[cause]: ").unwrap_or(line));
-    let is_noise = |line: &str| {
-        line.starts_with(char::is_whitespace) || line.ends_with(':') || line.starts_with("Node.js v")
-    };
-    let names_type = |line: &&str| {
-        line.split_once(':')
-            .is_some_and(|(name, _)| is_type(name) && !name.contains(' '))
-    };
-    let line = (lines.clone().rfind(names_type))
-        .or_else(|| lines.clone().rfind(|line| !is_noise(line)))
-        .or_else(|| lines.next_back())?
-        .trim();
-    Some(
-        line.char_indices()
-            .nth(KIND_CHARS)
-            .map_or(line, |(end, _)| &line[..end]),
-    )
+/// Returns the start of the line that names the cause of an error. `kind` is the worker's name for the error.
+pub fn cause_line(error: &str, kind: Option<&str>) -> String {
+    error_headline(error, kind).chars().take(KIND_CHARS).collect()
 }
 
 fn is_type(word: &str) -> bool {
@@ -141,7 +135,7 @@ fn folded(cause: &str) -> String {
 /// Returns a short name for the kind of a job's error, which tells nothing of its text.
 pub fn kind(job: &ListedJob) -> String {
     let mut hasher = std::hash::DefaultHasher::new();
-    folded(cause(job)).hash(&mut hasher);
+    folded(&cause(job)).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
@@ -171,7 +165,7 @@ mod tests {
             ),
             (
                 "TypeError: fetch failed\n    at a {\n  [cause]: Error: certificate expired\n      at b\n}",
-                "Error: certificate expired",
+                "TypeError: fetch failed, caused by Error: certificate expired",
             ),
             ("HTTP Error 503: order 404", "HTTP Error 503: order #"),
             (
@@ -180,7 +174,7 @@ mod tests {
             ),
             ("  größe überschritten  ", "größe überschritten"),
         ] {
-            assert_eq!(folded(cause_line(error).unwrap()), expected);
+            assert_eq!(folded(&cause_line(error, None)), expected);
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub mod attention;
+pub mod bidi;
 pub mod board;
 pub mod console;
 pub mod election;
@@ -11,12 +12,15 @@ pub mod faults;
 pub mod fixture;
 pub mod injected;
 pub mod invariants;
+pub mod job_page;
 pub mod live;
 pub mod message;
 pub mod node_state;
 pub mod preview;
 pub mod role;
+pub mod search;
 pub mod service;
+pub mod slowdown;
 pub mod sort;
 pub mod view;
 pub mod words;

@@ -2,8 +2,21 @@
 
 use std::fmt::Write as _;
 
+use wiber_protocol::jobs::QUEUE_GROUP;
+
+use crate::bidi::isolated;
+
 /// The no-break space, which keeps a number and its unit on the same line.
 pub const NBSP: char = '\u{a0}';
+
+/// Names a queue as `mails`, and any other group as `audit on orders`.
+pub fn group_name(topic: &str, group: &str) -> String {
+    if group == QUEUE_GROUP {
+        isolated(topic)
+    } else {
+        format!("{} on {}", isolated(group), isolated(topic))
+    }
+}
 
 /// Groups the digits by thousands: `4818286` becomes `4,818,286`.
 pub fn grouped(number: u64) -> String {

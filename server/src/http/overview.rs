@@ -1,4 +1,4 @@
-//! The routes `/api/overview` and `/api/topics/{topic}/groups`. They pass on reports from the leader's admin port.
+//! The routes that survey topics, groups, queues and workers. Most pass on reports from the leader's admin port.
 //!
 //! A node may be too old for these reports, or deny them to the gateway's user. The gateway then makes a plainer report
 //! from the listings of the client port.
@@ -7,6 +7,8 @@ mod attention;
 mod cache;
 mod dead_letters;
 mod groups;
+mod queues;
+mod workers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -50,6 +52,10 @@ struct Reports {
     /// What it has last found out about the topics and groups, and when.
     last_attention: Arc<parking_lot::Mutex<Option<(wiber_api::attention::Attention, Instant)>>>,
     group_lists: Arc<Cache<wiber_protocol::group_report::GroupList>>,
+    queue_lists: Arc<Cache<wiber_protocol::queue_list::QueueList>>,
+    queue_scans: Arc<Semaphore>,
+    slowdowns: Arc<Cache<wiber_api::slowdown::Slowdowns>>,
+    figure_scans: Arc<Semaphore>,
     reads: Arc<Semaphore>,
 }
 
@@ -60,6 +66,10 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         attention_tasks: Semaphore::new(32 * MAX_AT_ONCE).into(),
         last_attention: Arc::default(),
         group_lists: Arc::default(),
+        queue_lists: Arc::default(),
+        queue_scans: Semaphore::new(MAX_AT_ONCE).into(),
+        slowdowns: Arc::default(),
+        figure_scans: Semaphore::new(1).into(),
         dead_letters: Arc::default(),
         scans: Semaphore::new(MAX_AT_ONCE).into(),
         reads: Semaphore::new(MAX_AT_ONCE).into(),
@@ -78,7 +88,22 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .section(Section::Groups)
         .for_look("GET /api/overview/groups", groups::list)
         .summary("rank_groups", "Rank and search groups")
+        .for_look("GET /api/overview/queues", queues::list)
+        .summary("rank_queues", "Rank and search queues")
+        .details("The counts are those of one node, so the route also works without a majority.")
+        .for_look("GET /api/slowdowns", workers::slowdowns)
+        .summary("list_slowdowns", "List the names of jobs that have become slow")
         .with_state(reports)
+        .for_look("GET /api/workers", workers::list)
+        .summary("list_workers", "List workers with their running jobs")
+        .details("The role `look` gets no ids.")
+        .for_look("GET /api/queues/{queue}/figures", workers::figures)
+        .summary("get_figures", "Get a day of figures for each name of job")
+        .details("`queues` is empty if the queue is unknown, or has run no job within a day.")
+        .for_look("GET /api/overview/schedules", queues::schedules)
+        .summary("list_schedule_runs", "List schedules with their last runs")
+        .details("Up to 100, each under its own name. The role `look` gets no messages, keys, headers and ids.")
+        .errors(&[404])
         .for_publish("GET /api/topics/{topic}/life", groups::life)
         .summary("get_life", "Tell what the groups did with a message")
         .for_publish("POST /api/topics/{topic}/republish", dead_letters::republish)

@@ -78,7 +78,7 @@ async fn list(
     let mut list = board::search(&group, query, asked.kind.as_deref()).await?;
     if role == UserRole::Look {
         for job in &mut list.jobs {
-            (job.id, job.key, job.error, job.preview) = Default::default();
+            (job.id, job.key, job.error, job.cause, job.preview) = Default::default();
         }
     }
     Ok(Json(list))

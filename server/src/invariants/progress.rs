@@ -65,7 +65,7 @@ pub(super) fn same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), V
             let facts = format!(
                 "After entry {}, the topic {} ends at offset {} on {}, but at {} on {}.",
                 grouped(one.applied_index),
-                topic.name,
+                wiber_api::bidi::isolated(&topic.name),
                 grouped(topic.high_watermark),
                 one.id,
                 grouped(offset),

@@ -10,6 +10,7 @@
 )]
 
 mod access;
+mod all_queues;
 mod ellipsis;
 mod events;
 mod fake_node;

@@ -96,7 +96,7 @@ fn a_socket_names_its_worker_and_sends_errors_and_results() {
     post(&home, "", &json!({"id": "j", "base64": "/w=="}), 200);
     let mut socket = Socket::open(
         home.port,
-        "/live/records/q?group=workers&worker=w&worker_version=2",
+        "/live/records/q?group=workers&worker=w&worker_version=2&worker_host=h",
     );
     socket.json_where(|frame| frame["event"] == "record");
     socket.send(r#"{"reject":1,"error":"no","error_kind":"Bad"}"#);
@@ -111,6 +111,7 @@ fn a_socket_names_its_worker_and_sends_errors_and_results() {
     let job = get(&home, "/j?wait_ms=20000", 200);
     assert_eq!(job["result"], "");
     assert_eq!(each(&job["attempts"], "worker_version"), json!(["2", "2"]));
+    assert_eq!(each(&job["attempts"], "worker_host"), json!(["h", "h"]));
 }
 
 #[test]
@@ -247,7 +248,7 @@ fn publish_creates_no_queue_and_look_cannot_search_contents() {
         each(&ask("look", "GET", "?state=done", "").json()["jobs"], "result"),
         json!([null])
     );
-    for query in ["?find=secret", "?key=k", "?name=n"] {
+    for query in ["?find=secret", "?key=k"] {
         assert_eq!(ask("look", "GET", query, "").status, 403);
     }
 }

@@ -179,14 +179,12 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
             .get(0, "/progress")
             .filter(|(_, body)| body.contains("no_worker"))
     });
-    assert!(attention().contains("workers on q: no worker for 3 jobs"));
+    assert!(attention().contains("\"q: no worker for 3 jobs"));
     call(&home, "PATCH /api/groups/q/workers", r#"{"paused":true}"#, 200);
     assert_eq!(pull(&home, 0), Value::Null);
     call(&home, "PATCH q", r#"{"max_records":1}"#, 200);
     wait_for("the loss", TIMEOUT, || {
-        attention()
-            .contains("\"workers on q: 2 lost jobs\"")
-            .then_some(())
+        attention().contains("\"q: 2 lost jobs\"").then_some(())
     });
     let (_, metrics) = wait_for("the metrics", TIMEOUT, || home.cluster.get(0, "/metrics"));
     for sample in [

@@ -8,8 +8,11 @@ use wiber_protocol::{
         DeferredGroup, GroupList, GroupSummary, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups,
         keep_most_lagging,
     },
+    job::JOBS_FORMAT,
+    jobs::QUEUE_GROUP,
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
+    queue_list::{QueueList, QueueQuery, QueueRow},
 };
 use wiber_state::{Consumer, Key, State, Topic};
 
@@ -43,7 +46,10 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                progress: findings.progress(line),
+                // Until the node has judged the group, readers go by its lag, and would take sleepers for waiting jobs.
+                progress: findings
+                    .progress(line)
+                    .or_else(|| consumer.filter(|of| of.sleeping() > 0).map(|_| Box::default())),
                 line: line.clone(),
             });
         };
@@ -93,6 +99,29 @@ impl Broker {
             }
             share_thread().await;
         }
+        list
+    }
+
+    /// Ranks and searches all queues.
+    pub(crate) async fn queue_list(&self, replica: &Replica, query: &QueueQuery) -> QueueList {
+        let mut list = QueueList {
+            has_records: replica.log_format.current() >= JOBS_FORMAT,
+            ..QueueList::default()
+        };
+        let findings = self.troubles.lock().clone();
+        for queue in replica.queues("", usize::MAX, |_| true).await {
+            let line = GroupLine {
+                topic: queue.name.clone(),
+                group: QUEUE_GROUP.to_owned(),
+                ..GroupLine::default()
+            };
+            list.add(
+                QueueRow::new(queue, findings.progress(&line).map(|known| *known)),
+                query,
+            );
+            share_thread().await;
+        }
+        list.finish(query);
         list
     }
 

@@ -1,6 +1,8 @@
 //! Adds to listed jobs what only their records and dead letters know, and searches these for a text.
 
 use wiber_protocol::{
+    job::{error_cause, error_headline},
+    job_op::{HEADER_ERROR_KIND, NOTES_TOPIC, serial_at},
     jobs::{JobList, JobQuery, JobState, LISTED_JOBS, ListedJob, MAX_LISTED_JOBS},
     lanes::lane_of,
     record::Record,
@@ -13,6 +15,8 @@ use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Re
 /// A list ends early when the records that were read for it have this size.
 const READ_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 1 << 20;
+/// So many whole errors are read at once, which is at most 2 MiB.
+const STEP_ERRORS: usize = 128;
 const PREVIEW_CHARS: usize = 200;
 
 fn limit_of(query: &JobQuery) -> usize {
@@ -114,6 +118,36 @@ impl Replica {
             share_thread().await;
         }
         Ok(Some(list))
+    }
+
+    /// Adds the causes of a queue's failed jobs. The group has only a part of each error, and not its kind.
+    pub(super) async fn add_causes(&self, queue: &str, jobs: &mut [ListedJob]) -> Result<(), FetchError> {
+        for jobs in jobs.chunks_mut(STEP_ERRORS) {
+            let note_of = |job: &ListedJob| {
+                matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
+                let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
+                // A dead letter may come from a deleted topic of the same name.
+                view.errors
+                    .last()?
+                    .filter(|_| job.id.as_ref() == Some(&view.record.id))
+            };
+            let offsets: Vec<_> = jobs.iter().map(note_of).collect();
+            let wanted = offsets.iter().flatten().copied().collect();
+            let notes = match self.load_all(NOTES_TOPIC, wanted).await {
+                // Reading has reported the damage, and the list can do without the causes.
+                Err(FetchError::Io(_)) => return Ok(()),
+                notes => notes?,
+            };
+            for (job, offset) in jobs.iter_mut().zip(offsets) {
+                if let Some(note) = offset.and_then(|offset| notes.get(&offset)) {
+                    let kind = letter::header(&note.record, HEADER_ERROR_KIND);
+                    let cause = error_headline(&String::from_utf8_lossy(&note.record.body), kind);
+                    let guess = error_cause(job.error.as_deref().unwrap_or_default(), None);
+                    job.cause = (cause != guess).then_some(cause);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn dead_letter(&self, key: &Key, offset: u64) -> Result<Option<Committed>, FetchError> {

@@ -97,6 +97,9 @@ impl Replica {
             return Ok(None);
         };
         list.counts = counts;
+        if key.is_queue() {
+            Box::pin(self.add_causes(&key.topic, &mut list.jobs)).await?;
+        }
         let state = self.state.read();
         let now_ms = self.deliveries.clock_ms(state.clock_ms);
         let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
@@ -151,6 +154,7 @@ impl Replica {
         queue.scheduled = state.delayed.count_in(name);
         queue.kept_ms = state.kept_ms(name);
         queue.sleeping = group.sleeping();
+        queue.cancelled_delayed = state.jobs.cancelled_delayed(name);
         queue.workers = group.workers(self.deliveries.clock_ms(state.clock_ms));
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
         queue.deferred_until_ms = self.deferred_until_ms(state, &key);

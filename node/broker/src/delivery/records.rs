@@ -5,7 +5,10 @@
 use std::{collections::BTreeMap, io};
 
 use wiber_protocol::{
-    job::{AttemptOutcome, HEADER_JOB_NAME, JobRecord, JobStatus, text_or_base64},
+    job::{
+        AttemptOutcome, DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL,
+        JobRecord, JobStatus, error_cause, text_or_base64,
+    },
     job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, NOTES_TOPIC, OTHER_CHILDREN},
     jobs::{HEADER_RESULT_ERROR, RESULTS_PREFIX},
     record::{Origin, Record},
@@ -128,7 +131,7 @@ impl Replica {
     }
 
     /// Adds the short fields that need the job's message or this node's clocks.
-    fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
+    pub(crate) fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
         let record = &mut view.record;
         record.due_ms = view.due.map(|due| match due {
             Due::ClusterUs(us) => us / 1_000,
@@ -200,18 +203,35 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
+/// Returns false for a header that the record has as a field, or that every job gets by default.
+fn is_producers((name, value): &(String, String)) -> bool {
+    match name.as_str() {
+        HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
+        HEADER_RESULT_TTL => value.parse() != Ok(DEFAULT_KEEP_RESULT_MS),
+        _ => true,
+    }
+}
+
 impl Loaded {
-    /// Returns all that a search for a text looks at.
-    pub(super) fn texts(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns all that a search for a text looks at, with the names of the fields.
+    pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let record = &self.view.record;
-        let short = [&record.name, &record.key, &record.unique, &record.error]
-            .into_iter()
-            .flatten()
-            .chain([&record.id]);
-        let long = self.errors.iter().chain([&self.data, &self.result]).flatten();
-        short
-            .map(String::as_bytes)
-            .chain(long.map(|found| &found.body[..]))
+        let [data, result] =
+            [&self.data, &self.result].map(|found| found.as_ref().map(|found| &found.body[..]));
+        let [key, name, unique, error] = [&record.key, &record.name, &record.unique, &record.error]
+            .map(|text| text.as_deref().map(str::as_bytes));
+        [
+            ("data", data),
+            ("key", key),
+            ("name", name),
+            ("unique", unique),
+            ("result", result),
+            ("error", error),
+        ]
+        .into_iter()
+        .filter_map(|(field, text)| Some((field, text?)))
+        .chain(self.errors.iter().flatten().map(|note| ("error", &note.body[..])))
+        .chain([("id", record.id.as_bytes())])
     }
 
     /// Returns why a done job lacks its result, unless its handler has returned nothing.
@@ -239,6 +259,9 @@ impl Loaded {
         let mut record = self.view.record;
         if let Some(data) = self.data.filter(|_| detail != Detail::End) {
             (record.text, record.base64) = shown(&data.body);
+            if detail == Detail::Whole {
+                record.headers = data.headers.into_iter().filter(is_producers).collect();
+            }
         }
         if let Some(result) = self.result.filter(|_| missing.is_none()) {
             (record.result, record.result_base64) = shown(&result.body);
@@ -270,24 +293,11 @@ impl Loaded {
             (record.error, record.error_kind) = (unanswered.map(str::to_owned), None);
         }
         if let Some(error) = record.error.as_deref().filter(|_| detail == Detail::Listed) {
-            record.error = preview(cause_of(error, record.error_kind.as_deref()).as_bytes());
+            record.error = preview(error_cause(error, record.error_kind.as_deref()).as_bytes());
         }
         if detail == Detail::End {
             (record.attempts, record.key, record.progress) = (Vec::new(), None, None);
         }
         record
     }
-}
-
-/// Returns an error from the line on that names its kind. A traceback begins with frames, which say little in a list.
-/// If no line names the kind, a long error has its cause in the last line.
-fn cause_of<'a>(error: &'a str, kind: Option<&str>) -> &'a str {
-    if kind.is_some_and(|kind| error.starts_with(kind)) {
-        return error;
-    }
-    let end = (error.len() > PREVIEW_CHARS).then(|| error.trim_end().len());
-    let named = kind.and_then(|kind| error.rfind(kind)).or(end);
-    &error[named
-        .and_then(|at| error[..at].rfind('\n'))
-        .map_or(0, |end| end + 1)..]
 }

@@ -1,11 +1,16 @@
 //! Searches the jobs of a queue, in steps that each hold the state's lock for about a millisecond.
 
+mod matcher;
+mod scan;
+mod sifting;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 use wiber_protocol::job::{JobFilter, JobPage, JobRef};
-use wiber_state::{JobView, Key, SearchPosition, Signal, State};
+use wiber_state::{JobView, Key, SearchPosition, SearchStep, Signal, State};
 
+use self::matcher::Matcher;
 use super::records::{Detail, Loaded};
 use crate::{
     applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
@@ -17,18 +22,8 @@ const REQUEST_TIME: Duration = Duration::from_millis(400);
 const STEP_JOBS: usize = 512;
 const STEP_BYTES: u64 = 4 << 20;
 
-/// The jobs that one step has found, each with the position after it, and the position at which the search continues.
-type Step = (Vec<(Loaded, SearchPosition)>, Option<SearchPosition>);
-
-fn matches(job: &Loaded, filter: &JobFilter, lower_case: Option<&[u8]>) -> bool {
-    let record = &job.view.record;
-    let is_in = |sought, text: &[u8]| memchr::memmem::find(&text.to_ascii_lowercase(), sought).is_some();
-    // Of a job from before log format 5 whose data has gone, not even the id is known.
-    !record.id.is_empty()
-        && (filter.name.is_none() || filter.name == record.name)
-        && (filter.key.is_none() || filter.key == record.key)
-        && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
-        && lower_case.is_none_or(|sought| job.texts().any(|text| is_in(sought, text)))
+fn text_of([offset, delayed, newer]: SearchPosition) -> String {
+    format!("{offset}-{delayed}-{newer}")
 }
 
 impl Replica {
@@ -39,16 +34,15 @@ impl Replica {
         filter: &JobFilter,
         limit: usize,
     ) -> Result<JobPage, FetchError> {
+        if let Some(visits) = filter.visits {
+            return Box::pin(self.scan_jobs(queue, filter, limit, visits.max(1))).await;
+        }
         let (until, mut page, mut next) = (
             Instant::now() + REQUEST_TIME,
             JobPage::default(),
             filter.position().ok(),
         );
-        let sought = filter
-            .find
-            .as_ref()
-            .map(|text| text.as_bytes().to_ascii_lowercase());
-        let mut most = limit;
+        let (mut matcher, mut most) = (Matcher::new(filter), limit);
         while let Some(position) = next.filter(|_| page.jobs.len() < limit && Instant::now() < until) {
             let found;
             // One job more shows whether a full page is the last one.
@@ -57,7 +51,7 @@ impl Replica {
                 .await?;
             let mut before = position;
             for (job, behind) in found {
-                if matches(&job, filter, sought.as_deref()) {
+                if matcher.matches(&job) {
                     if page.jobs.len() == limit {
                         next = Some(before);
                         break;
@@ -68,7 +62,7 @@ impl Replica {
             }
             most = STEP_JOBS;
         }
-        page.next = next.map(|[offset, delayed, newer]| format!("{offset}-{delayed}-{newer}"));
+        page.next = next.map(text_of);
         Ok(page)
     }
 
@@ -77,7 +71,14 @@ impl Replica {
         queue: &str,
         filter: &JobFilter,
         range: (SearchPosition, usize),
-    ) -> Result<Step, FetchError> {
+    ) -> Result<SearchStep<Loaded>, FetchError> {
+        if filter.find.is_some() {
+            let (jobs, next) = Box::pin(self.sifting_step(queue, filter, range)).await?;
+            let suspects = jobs
+                .into_iter()
+                .filter_map(|((_, job), behind)| Some((*job?, behind)));
+            return Ok((suspects.collect(), next));
+        }
         share_thread().await;
         let (mut found, mut next) = {
             let state = self.complete_state().await?;

@@ -10,6 +10,7 @@ mod pattern_start;
 mod places;
 mod retained;
 mod seek;
+mod sieve;
 
 use std::{io, time::Duration};
 
@@ -29,6 +30,7 @@ use crate::{
 
 pub(crate) use matching::LogPlace;
 pub(crate) use retained::may_have_expired;
+pub(crate) use sieve::Needle;
 
 /// Maximum number of log entries that one search in the index returns.
 const POSITIONS: usize = 256;
@@ -142,7 +144,12 @@ impl Replica {
             share_thread().await;
             return Ok((Vec::new(), selection));
         }
-        let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
+        let page = Page::new(topic, selection, max_bytes, self.outlines.clone());
+        let page = self.fill_page(topic, page, on_damage).await?;
+        Ok((page.records, page.unread))
+    }
+
+    async fn fill_page(&self, topic: &str, mut page: Page, on_damage: OnDamage) -> Result<Page, FetchError> {
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page. The
         // yield also lets the answer to an acknowledgement go out before the client's next record.
         tokio::task::yield_now().await;
@@ -188,7 +195,7 @@ impl Replica {
             };
             share_thread().await;
         }
-        Ok((page.records, page.unread))
+        Ok(page)
     }
 
     /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.

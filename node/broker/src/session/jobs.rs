@@ -14,7 +14,7 @@ use wiber_state::Key;
 use super::{AccessError, Session, audit};
 use crate::{
     refusal::GroupRefusal,
-    rights::{SubjectUse, TopicRight},
+    rights::{Forbidden, SubjectUse, TopicRight},
 };
 
 impl Session {
@@ -43,10 +43,10 @@ impl Session {
     ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
         let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
-        if rights
+        let has_a_right = rights
             .into_iter()
-            .any(|right| self.rights.check_name(right, name).is_ok())
-        {
+            .any(|right| self.rights.check_name(right, name).is_ok());
+        if has_a_right {
             let replica = self.strong_replica().await?;
             // The declaration changes no setting. It is still committed if it has new values to remember as the code's, but
             // only for a user who may manage the queue, because these values affect later declarations.
@@ -61,7 +61,12 @@ impl Session {
         let details = audit::listed(&changes.group.values()) + &kept.unwrap_or_default();
         entry.describe(details.trim_start());
         let declare = async {
-            let replica = self.replica_for(&key, true).await?;
+            let replica = self.replica_for(&key, true).await.map_err(|error| match error {
+                AccessError::Forbidden(Forbidden::Topic { user, topic, .. }) if !has_a_right => {
+                    AccessError::Forbidden(Forbidden::Queue { user, queue: topic })
+                }
+                other => other,
+            })?;
             self.requests().declare(&replica, name, changes, by).await
         };
         let result = declare.await;

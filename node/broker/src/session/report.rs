@@ -12,9 +12,10 @@ use wiber_protocol::{
     log_page::LogPage,
     members::Members,
     overview::{Overview, OverviewQuery},
+    queue_list::{QueueList, QueueQuery},
     status::{GroupStatus, NodeStatus, Role},
 };
-use wiber_state::Key;
+use wiber_state::{Key, QueueTotals};
 
 use super::{AccessError, Session};
 use crate::{
@@ -89,6 +90,19 @@ impl Report {
         Some((replica.job_counts(&state, &key)?, is_paused))
     }
 
+    /// Returns the sums for each name of job.
+    pub fn figure_totals(&self) -> Vec<QueueTotals> {
+        let Some(replica) = self.0.broker.replica() else {
+            return Vec::new();
+        };
+        let state = replica.state.read();
+        let queues = state.queues_with_figures();
+        queues
+            .iter()
+            .filter_map(|queue| state.figure_totals(queue))
+            .collect()
+    }
+
     /// Returns the role and the term, faster than [`Self::status`].
     pub fn role_and_term(&self) -> (Role, u64) {
         self.0.broker.source.role_and_term()
@@ -139,6 +153,12 @@ impl Report {
     pub async fn overview(&self, query: OverviewQuery) -> Result<Overview, Unavailable> {
         let broker = &self.0.broker;
         Ok(broker.overview(&*broker.serving()?, query).await)
+    }
+
+    /// Ranks and searches all queues.
+    pub async fn queue_list(&self, query: &QueueQuery) -> Result<QueueList, Unavailable> {
+        let broker = &self.0.broker;
+        Ok(broker.queue_list(&*broker.serving()?, query).await)
     }
 
     /// Lists the groups whose name or topic contains `filter`.

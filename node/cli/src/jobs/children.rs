@@ -122,7 +122,7 @@ fn row(child: &ChildJob) -> Vec<Cell> {
             child
                 .result
                 .as_deref()
-                .or(error)
+                .or(error.as_deref())
                 .or(child.result_missing.as_deref()),
             start,
         ),

@@ -2,7 +2,10 @@
 
 use clap::Args;
 use wiber_client::{Client, JobRecord};
-use wiber_protocol::jobs::{LISTED_JOBS, MAX_LISTED_JOBS};
+use wiber_protocol::{
+    job::error_cause,
+    jobs::{LISTED_JOBS, MAX_LISTED_JOBS},
+};
 
 use super::{filter::FilterOptions, queue::QueueName, steps};
 use crate::{
@@ -88,24 +91,19 @@ fn row(job: &JobRecord) -> Vec<Cell> {
         Cell::known(job.enqueued_ms, zoned_time),
         Cell::known(job.due_ms, zoned_time),
         Cell::known(job.text.as_deref(), start),
-        Cell::known(job.result.as_deref().or(headline(job)), start),
+        Cell::known(job.result.as_deref().or(headline(job).as_deref()), start),
         Cell::known(steps::standing(job).as_deref(), one_line),
     ]
 }
 
-/// Returns the line of a job's error that has the cause: the first one if it names the kind, as in JavaScript, or else the last.
-pub(super) fn headline(job: &JobRecord) -> Option<&str> {
+/// Returns the line of a job's error that has the cause.
+pub(super) fn headline(job: &JobRecord) -> Option<String> {
     cause(job.error.as_deref(), job.error_kind.as_deref())
 }
 
 /// Like [`headline`].
-pub(super) fn cause<'a>(error: Option<&'a str>, kind: Option<&str>) -> Option<&'a str> {
-    let error = error?.trim();
-    if kind.is_some_and(|kind| error.starts_with(kind)) {
-        error.lines().next()
-    } else {
-        error.lines().next_back()
-    }
+pub(super) fn cause(error: Option<&str>, kind: Option<&str>) -> Option<String> {
+    Some(error_cause(error?, kind))
 }
 
 pub(super) fn start(text: &str) -> String {

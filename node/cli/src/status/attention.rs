@@ -3,7 +3,10 @@
 use std::{cell::RefCell, convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
-use wiber_api::attention::{Attention, AttentionItem, outage};
+use wiber_api::{
+    attention::{Attention, AttentionItem, outage},
+    words::group_name,
+};
 use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,
@@ -11,7 +14,7 @@ use wiber_protocol::{
 };
 
 use super::{NodeRow, Report};
-use crate::{admin::ask, exit::one_line, format::zoned_time};
+use crate::{admin::ask, format::zoned_time};
 
 /// The table is followed by this many items.
 const SHOWN_ITEMS: usize = 10;
@@ -93,11 +96,16 @@ impl Watcher {
     }
 }
 
+/// Keeps the marks that isolate right-to-left names in a sentence.
+fn printable(sentence: &str) -> String {
+    sentence.replace(|letter: char| letter.is_control() || letter.is_whitespace(), " ")
+}
+
 /// Returns a line for each of the first deferred groups.
 pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
     let shown = groups.iter().take(SHOWN_ITEMS).map(|of| {
         let (names, until) = (
-            one_line(&format!("{} on {}", of.group, of.topic)),
+            printable(&group_name(&of.topic, &of.group)),
             zoned_time(of.until_ms),
         );
         format!("deferred: {names} until {until}\n")
@@ -115,13 +123,7 @@ pub(super) fn lines(attention: &Attention) -> String {
         } else {
             format!(" [{}]", item.harms.join(","))
         };
-        [
-            "needs attention: ",
-            &one_line(&item.text.replace('\u{a0}', " ")),
-            &harms,
-            "\n",
-        ]
-        .concat()
+        ["needs attention: ", &printable(&item.text), &harms, "\n"].concat()
     });
     let more = attention.count.saturating_sub(SHOWN_ITEMS as u64);
     shown

@@ -244,12 +244,7 @@ async fn the_library_defers_runs_cancels_and_lists_jobs() {
     );
     assert!(document(&cluster, "queues")["queues"][0]["deferred_until_ms"].is_i64());
     assert!(cluster.ok("queues").contains("deferred until"));
-    assert!(
-        cluster
-            .run(&["status"])
-            .1
-            .contains("deferred: workers on q until 20")
-    );
+    assert!(cluster.run(&["status"]).1.contains("deferred: q until 20"));
     assert!(
         cluster
             .run(&["status", "--json"])

@@ -1,6 +1,10 @@
 //! The cards of all queues, and their indexes. Only the pages are saved, and every change of a card keeps the indexes in step.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use super::{
     card::{Card, Slot},
@@ -28,7 +32,11 @@ struct Indexes {
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
+    /// The number of the register and the offset of each card in `letters`.
+    lettered: BTreeSet<(u64, u64)>,
     crashes: BTreeSet<((u64, u64), u64)>,
+    /// The number of cards of each register that has some.
+    counts: BTreeMap<u64, u64>,
     open_steps: u64,
     finished: u64,
     bytes: usize,
@@ -71,6 +79,8 @@ impl Indexes {
         reindex(&mut self.names, &slot, old.name, new.name);
         reindex(&mut self.keys, &slot.number(), old.key, new.key);
         reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
+        let [was, is] = [old, new].map(|facts| facts.letter.map(|(number, _)| number));
+        reindex(&mut self.lettered, &slot.number(), was, is);
         reindex(&mut self.crashes, &slot.number(), old.crash, new.crash);
         self.finished = self.finished + new.finished - old.finished;
         self.open_steps = self.open_steps + new.open_steps - old.open_steps;
@@ -111,6 +121,10 @@ impl Cards {
             }
         }
         Self { pages, ..cards }
+    }
+
+    pub(crate) fn count(&self, number: u64) -> u64 {
+        self.indexes.counts.get(&number).copied().unwrap_or(0)
     }
 
     pub(crate) fn open_steps(&self) -> u64 {
@@ -210,6 +224,16 @@ impl Cards {
         found.next().map(|(_, offset)| Slot::Offset(*offset))
     }
 
+    /// Returns the highest offset below `end` of a card that has a dead letter.
+    pub(crate) fn last_with_letter(&self, number: u64, end: u64) -> Option<u64> {
+        let last = self
+            .indexes
+            .lettered
+            .range((number, 0)..(number, end))
+            .next_back();
+        last.map(|(_, offset)| *offset)
+    }
+
     /// Returns the slot of the first unreported crash that is due.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
@@ -271,6 +295,11 @@ impl Cards {
     }
 
     fn index(&mut self, number: u64, slot: Slot, card: &Card, adds: bool) {
+        let count = self.indexes.counts.entry(number).or_default();
+        *count = if adds { *count + 1 } else { *count - 1 };
+        if *count == 0 {
+            self.indexes.counts.remove(&number);
+        }
         if !card.id.is_empty() {
             self.finder.set((number, card.id.as_str()), slot, adds);
         }

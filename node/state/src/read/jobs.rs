@@ -2,6 +2,7 @@
 //!
 //! The state has no texts but ids and names. So an answer is a [`JobView`], which says where the rest is in the log.
 
+mod overview;
 mod search;
 mod steps;
 
@@ -14,7 +15,8 @@ use wiber_protocol::{
     record::{Origin, Record},
 };
 
-pub use self::search::SearchPosition;
+pub use self::overview::QueueTotals;
+pub use self::search::{Glance, SearchPosition, SearchStep};
 use crate::{
     State,
     consumers::Key,
@@ -39,6 +41,8 @@ pub struct JobView {
     /// The dead letter of a job that has no note with an error. The letter may contain the end of the last error.
     pub letter: Option<u64>,
     pub due: Option<Due>,
+    /// For how long the job was delayed before it got its offset.
+    pub delayed_ms: u64,
     /// For an ended job, the replicated clock at about its enqueue, and at its end.
     pub lifetime_ms: Option<(u64, u64)>,
     /// The size of the data, and that of the result and the errors.
@@ -127,7 +131,7 @@ impl State {
             view.record.id.clone_from(&job.id);
         }
         // Compare the id, too: a cluster that was restored from a backup reuses the serials of the jobs that it lost.
-        (job.serial.is_none() || view.record.id == job.id).then_some(view)
+        (job.serial.is_none() || job.id.is_empty() || view.record.id == job.id).then_some(view)
     }
 
     /// Finds a job by its serial, or by the serial that its offset would have.
@@ -153,6 +157,14 @@ impl State {
             .number_of(queue)
             .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
             .is_some_and(|card| card.is_enqueued)
+    }
+
+    /// Returns whether the job at `offset` has this `id`, and a parent that may still ask for its result.
+    pub fn is_awaited_child(&self, queue: &str, offset: u64, id: &str) -> bool {
+        self.jobs
+            .number_of(queue)
+            .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
+            .is_some_and(|card| card.id == id && card.parent.is_some_and(|link| link.is_kept))
     }
 
     pub fn job_status(&self, queue: &Arc<str>, offset: u64) -> Option<JobStatus> {
@@ -325,6 +337,7 @@ impl State {
             attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());
             (attempt.attempt, attempt.worker_version, attempt.started_ms) =
                 (run.attempt, text(run.version), moment(run.start_ms));
+            attempt.worker_host = text(run.host);
             (attempt.outcome, attempt.ended_ms) = run
                 .end
                 .map(|(outcome, ms)| (outcome, moment(run.start_ms + ms)))
@@ -367,6 +380,7 @@ impl State {
             data_bytes,
             note_bytes,
             due: due.filter(|due| *due != Due::NEVER),
+            delayed_ms: card.release.map_or(0, |(_, ms)| ms),
             lifetime_ms,
             keep_result_ms: card.keep_result_ms,
             is_enqueued: card.is_enqueued,

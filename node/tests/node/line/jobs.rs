@@ -1,6 +1,6 @@
 //! Tests the verbs about single jobs where they meet the released ones, and waits at a node that is cut off.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{cluster::Cluster, conn::Conn, rows::record};
 
@@ -188,4 +188,97 @@ fn a_sole_job_is_answered_like_a_message_and_needs_its_queue() {
     conn.expect("OK duplicate a 1");
     conn.expect("ERR batch_refused c");
     assert!(conn.ask("ENQUEUE other 1 --sole\nx").starts_with("ERR no_group"));
+}
+
+#[test]
+fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
+    let (cluster, mut conn) = queue(3);
+    conn.ask("QUEUE q --ack-timeout 600000");
+    conn.ask("WORKER puller --version 1");
+    for id in ["a", "b", "c"] {
+        conn.ask(&format!("ENQUEUE q 1 --id {id} --name send\nx"));
+    }
+    let receipt = pull(&mut conn);
+    conn.check(
+        &format!("DONE q 1 --receipt {receipt}\nx"),
+        "OK acked q workers 1",
+    );
+    pull(&mut conn);
+    let mut member = cluster.conn(cluster.wait_for_leader());
+    member.ask("WORKER mailer --version 2 --host box");
+    member.ask("WORK q workers --max-in-flight 4");
+    member.line();
+
+    let follower = cluster.follower();
+    cluster.await_answer(follower, "JOB q c", "OK job");
+    cluster.set_cut(follower, 1);
+    let mut reader = cluster.conn(follower);
+    let list = document(&reader.ask("WORKERS"), "OK workers ");
+    let facts = |of: &Value| {
+        json!([
+            of["name"],
+            of["host"],
+            of["queues"][0]["capacity"],
+            of["jobs"][0]["id"]
+        ])
+    };
+    assert_eq!(facts(&list["workers"][0]), json!(["mailer", "box", 4, "c"]));
+    assert_eq!(facts(&list["workers"][1]), json!(["puller", null, null, "b"]));
+    for (filter, first) in [
+        ("--queue q --name puller", json!("puller")),
+        ("--queue p", Value::Null),
+    ] {
+        let list = document(&reader.ask(&format!("WORKERS {filter}")), "OK workers ");
+        assert_eq!(list["workers"][0]["name"], first);
+    }
+
+    let figures = document(&reader.ask("FIGURES"), "OK figures ");
+    let (name, mark) = (
+        &figures["queues"][0]["names"][0],
+        &figures["queues"][0]["marks"][1],
+    );
+    assert_eq!(
+        [&name["name"], &mark["previous"], &mark["version"]],
+        ["send", "1", "2"]
+    );
+    assert_eq!([&list["stale"], &figures["stale"]], [true, true]);
+    let (_, metrics) = cluster.get(follower, "/metrics").expect("the metrics");
+    for sample in [
+        r#"wiber_jobs_done_total{queue="q",name="send"} 1"#,
+        r#"wiber_job_wait_seconds_bucket{queue="q",name="send",le="+Inf"} 3"#,
+        r#"wiber_job_run_seconds_count{queue="q",name="send"} 1"#,
+        r#"wiber_queue_version_info{queue="q",version="2"} 1"#,
+    ] {
+        assert!(metrics.lines().any(|line| line == sample), "{sample}");
+    }
+}
+
+#[test]
+fn a_search_finds_a_text_in_each_part_of_a_job_on_the_disk() {
+    let (mut cluster, mut conn) = queue(1);
+    let fields = ["id", "name", "key", "unique", "data", "error", "result"];
+    // The entries of the jobs between the matches are skipped without decoding.
+    for (number, field) in fields.into_iter().flat_map(|field| ["", field, ""]).enumerate() {
+        let [id, name, key, unique, data, error, result] =
+            fields.map(|of| if of == field { "Needle" } else { "others" });
+        let enqueue =
+            format!("ENQUEUE q 6 --id {id}{number} --name {name} --key {key} --unique {unique}\n{data}");
+        assert!(conn.ask(&enqueue).starts_with("OK"));
+        let fail = format!("FAIL q --receipt {} --error {error}", pull(&mut conn));
+        assert!(conn.ask(&fail).starts_with("OK"));
+        let done = format!("DONE q 6 --receipt {}\n{result}", pull(&mut conn));
+        assert!(conn.ask(&done).starts_with("OK"));
+    }
+    cluster.stop(0);
+    cluster.start_node(0);
+    cluster.await_answer(0, "QUEUE q", "OK queue");
+    let page = document(
+        &cluster.conn(0).ask("SEARCH q --find nEEDLE --visits 99"),
+        "OK page ",
+    );
+    let places = page["scan"]["places"].as_array().unwrap().iter().rev();
+    assert_eq!(
+        places.map(|place| &place["matched"]["field"]).collect::<Vec<_>>(),
+        fields
+    );
 }

@@ -13,7 +13,10 @@ use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, timeout},
 };
-use wiber_api::board::{ErrorKind, Errors, cause, kind, pieces};
+use wiber_api::{
+    bidi::isolated,
+    board::{ErrorKind, Errors, cause, kind, pieces},
+};
 use wiber_client::{Group, JobState, ListedJob, WorkError};
 
 use super::query_of;
@@ -145,7 +148,7 @@ impl Kinds {
             self.by_name.extend(all.into_iter().take(MAX_KINDS / 2));
         }
         let (of, text) = self.by_name.entry(name).or_insert_with_key(|name| {
-            let text = pieces(line).map(|(piece, _)| piece.to_owned()).collect();
+            let text = pieces(&line).map(|(piece, _)| piece.to_owned()).collect();
             (
                 ErrorKind {
                     kind: name.clone(),
@@ -154,7 +157,7 @@ impl Kinds {
                 text,
             )
         });
-        for (known, (piece, folded)) in text.iter_mut().zip(pieces(line)) {
+        for (known, (piece, folded)) in text.iter_mut().zip(pieces(&line)) {
             if known != piece {
                 *known = folded;
             }
@@ -177,7 +180,7 @@ impl Kinds {
                 .into_iter()
                 .take(NAMED_KINDS)
                 .map(|(of, text)| ErrorKind {
-                    text: text.concat(),
+                    text: isolated(&text.concat()),
                     ..of.clone()
                 })
                 .collect(),

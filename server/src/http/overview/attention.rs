@@ -6,16 +6,18 @@ use axum::{Json, extract::State};
 use tokio::time::{Instant, timeout};
 use wiber_api::{
     attention::{Attention, AttentionItem, outage},
+    bidi::isolated,
     node_state::ClusterSummary,
     view::NodeView,
     words::{bytes, counted, duration, encoded, list},
 };
 use wiber_protocol::{
     overview::OverviewQuery,
+    queue_list::QueueQuery,
     status::{FAILING_SCHEDULES, Filling, LOW_MEMORY},
 };
 
-use super::{Reports, groups, overview};
+use super::{Reports, groups, overview, queues};
 use crate::{
     request::{ApiError, NoParams, QueryOf},
     sample::Sample,
@@ -49,7 +51,7 @@ fn of_node(node: &NodeView) -> Vec<String> {
         .warnings
         .iter()
         .filter(|warning| warning.starts_with(FAILING_SCHEDULES));
-    texts.extend(of_schedules.cloned());
+    texts.extend(of_schedules.map(|warning| isolated_words(warning)));
     texts.extend((storage.repairs > 0).then(|| {
         format!(
             "{id} has repaired {}: check its disk",
@@ -57,6 +59,11 @@ fn of_node(node: &NodeView) -> Vec<String> {
         )
     }));
     texts
+}
+
+/// Isolates the names within a node's sentence. A name has no spaces.
+fn isolated_words(sentence: &str) -> String {
+    sentence.split(' ').map(isolated).collect::<Vec<_>>().join(" ")
 }
 
 fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
@@ -99,7 +106,7 @@ fn largest_topic(filling: &Filling) -> String {
     largest.map_or_else(String::new, |topic| {
         format!(
             "; the largest topic is {} with {}",
-            topic.name,
+            isolated(&topic.name),
             bytes(topic.bytes)
         )
     })
@@ -111,7 +118,12 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
     let has_sample = Sample::exists(reports.gateway.messages.running_client()?)
         .await
         .is_ok_and(|exists| exists);
+    // The oldest nodes know no queues.
+    let queues = queues::list(State(reports.clone()), QueryOf(QueueQuery::default()))
+        .await
+        .ok();
     let attention = Attention {
+        queues: queues.map(|list| list.all),
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
             && (has_sample || topics.all.topics <= FEW_TOPICS),

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How long a node may take for a report. Then the next node is asked.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(JsonSchema)]
 pub(super) struct ReportQuery {

@@ -7,10 +7,11 @@ use axum::{
     extract::{FromRequest, FromRequestParts as _, Request, State},
     http::StatusCode,
 };
+use futures_util::TryFutureExt as _;
 use schemars::JsonSchema;
 use tokio::time::Instant;
 use wiber_api::role::UserRole;
-use wiber_client::{JobFilter, JobPage, JobProgress, JobRecord, JobStatus, Steered, Steering};
+use wiber_client::{JobFilter, JobPage, JobStatus, Steered, Steering};
 use wiber_protocol::{
     jobs::{LISTED_JOBS, MAX_LISTED_JOBS},
     line::{check_key, check_name},
@@ -22,6 +23,8 @@ use crate::{
     http::{
         board::{FIND, SEARCH_TIME},
         body::JsonBody,
+        looking,
+        outage::unless_out,
     },
     openapi::{Describe, Operation, Routes, Section},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
@@ -36,7 +39,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_look("GET /api/queues/{queue}/jobs", search)
         .summary("search_jobs", "List and search the jobs of a queue")
         .details(
-            "The role `look` gets no ids, names, keys, data, results, errors, steps and texts of progress, and may not filter by them.",
+            "The role `look` gets no ids, keys, data, results, errors, names of steps and texts of progress, and may not filter by them.",
         )
         .for_operate(
             "POST /api/queues/{queue}/jobs/retry",
@@ -66,6 +69,8 @@ struct Filter {
     find: Option<String>,
     /// Only the jobs that were enqueued at this time or later, in milliseconds since the Unix epoch.
     since_ms: Option<u64>,
+    /// Only the jobs that were enqueued up to this time. A dead job must also have died by then.
+    until_ms: Option<u64>,
     /// The `next` of the previous answer.
     next: Option<String>,
 }
@@ -76,6 +81,7 @@ from_params!(Filter {
     key: checked(check_key),
     find: text_that(FIND),
     since_ms: number(),
+    until_ms: number(),
     next: text(),
 });
 
@@ -88,7 +94,7 @@ pub(super) fn states() -> Vec<(&'static str, JobStatus)> {
 
 impl Filter {
     fn tests_content(&self) -> bool {
-        self.name.is_some() || self.key.is_some() || self.find.is_some()
+        self.key.is_some() || self.find.is_some()
     }
 }
 
@@ -97,6 +103,7 @@ impl From<Filter> for JobFilter {
         let mut filter = Self::default();
         (filter.state, filter.name, filter.key) = (asked.state, asked.name, asked.key);
         (filter.find, filter.since_ms, filter.next) = (asked.find, asked.since_ms, asked.next);
+        filter.until_ms = asked.until_ms;
         filter
     }
 }
@@ -111,7 +118,9 @@ struct Search {
 }
 
 impl FromParams for Search {
-    const NAMES: &'static [&'static str] = &["state", "name", "key", "find", "since_ms", "next", "limit"];
+    const NAMES: &'static [&'static str] = &[
+        "state", "name", "key", "find", "since_ms", "until_ms", "next", "limit",
+    ];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         let limit = params.number_in("limit", 1..=u64::MAX)?.unwrap_or(LISTED_JOBS);
@@ -136,37 +145,16 @@ async fn search(
     let (client, until) = (messages.running_client()?, Instant::now() + SEARCH_TIME);
     let (mut filter, mut page) = (JobFilter::from(filter), JobPage::default());
     loop {
-        let step = client
-            .search_jobs(&queue, &filter, limit - page.jobs.len() as u64)
-            .await
-            .map_err(queue_error)?;
+        let step = client.search_jobs(&queue, &filter, limit - page.jobs.len() as u64);
+        let step = unless_out(&gateway, step.map_err(queue_error)).await?;
         page.jobs
-            .extend(step.jobs.into_iter().map(|job| shown(role, job)));
+            .extend(step.jobs.into_iter().map(|job| looking::job(role, job)));
         if step.next.is_none() || page.jobs.len() as u64 >= limit || Instant::now() >= until {
             page.next = step.next;
             return Ok(Json(page));
         }
         filter.next = step.next;
     }
-}
-
-/// The role `look` gets only the fields that are named here, so that a new field is hidden by default.
-fn shown(role: UserRole, job: JobRecord) -> JobRecord {
-    if role > UserRole::Look {
-        return job;
-    }
-    let mut shown = JobRecord::default();
-    (shown.state, shown.serial, shown.offset) = (job.state, job.serial, job.offset);
-    (shown.priority, shown.max_deliveries, shown.attempts) = (job.priority, job.max_deliveries, job.attempts);
-    (shown.enqueued_ms, shown.due_ms, shown.ended_ms) = (job.enqueued_ms, job.due_ms, job.ended_ms);
-    shown.progress = job.progress.map(|progress| JobProgress {
-        text: None,
-        ..progress
-    });
-    for attempt in &mut shown.attempts {
-        (attempt.error, attempt.error_kind) = (None, None);
-    }
-    shown
 }
 
 /// The jobs to retry or cancel.
@@ -180,7 +168,9 @@ struct Selection {
 }
 
 impl FromParams for Selection {
-    const NAMES: &'static [&'static str] = &["state", "name", "key", "find", "since_ms", "next", "all"];
+    const NAMES: &'static [&'static str] = &[
+        "state", "name", "key", "find", "since_ms", "until_ms", "next", "all",
+    ];
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
@@ -226,7 +216,12 @@ async fn steer(
     PathOf(queue): PathOf<String>,
     Selection { all, filter }: Selection,
 ) -> Result<Json<Steered>, ApiError> {
-    if all == (filter.tests_content() || filter.state.is_some() || filter.since_ms.is_some()) {
+    let selects = filter.tests_content()
+        || filter.name.is_some()
+        || filter.state.is_some()
+        || filter.since_ms.is_some();
+    // `until_ms` is a filter of its own, and can also limit `all`.
+    if all == selects && (all || filter.until_ms.is_none()) {
         return Err(ApiError::invalid(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,
         ));

@@ -129,7 +129,7 @@ fn plant_sleeper(home: &Home) {
 
 /// Stores the marker in a failed job of the queue `queue`, and names it as an id in requests that are audited.
 fn plant_job(home: &Home) {
-    let job = json!({"id": "j", "name": MARKER, "key": MARKER, "text": MARKER, "unique": MARKER});
+    let job = json!({"id": "j", "name": "bill", "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
     let pulled = call(
         home,
@@ -150,6 +150,8 @@ fn plant_job(home: &Home) {
         "",
         404,
     );
+    let named = json!({"id": MARKER}).to_string();
+    call(home, "POST /api/queues/queue/job/cancel", &named, 404);
     call(
         home,
         "POST /api/fn/retry_job",
@@ -184,6 +186,10 @@ fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
             "" => format!("convo={topic}"),
             "message" => format!("topic={topic}&offset=1"),
             "groups" => "group=group".to_owned(),
+            "job" | "children" => {
+                let join = if queue == "open" { 0 } else { 2 };
+                format!("serial={}&step={join}", wiber_protocol::job_op::serial_at(1))
+            }
             "log" => "index=1".to_owned(),
             _ => String::new(),
         };
@@ -267,6 +273,8 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     call(&home, "PUT /api/groups/open/group", "", 200);
     call(&home, "PUT /api/queues/open", "", 200);
     call(&home, "POST open/records", "hello", 200);
+    let hidden_child = json!({"name": "all", "children": [{"queue": "parts", "name": MARKER}]});
+    Run::pull(&home, "open").send("join", hidden_child, 200);
     let receipt = plant(&home);
     home.end_gateway(Signal::KILL);
     let mut command = home.command();
@@ -293,6 +301,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         "GET topic/export",
         "GET /api/history/topic",
         "GET /api/queues/queue/jobs",
+        "GET /api/queues/queue/job?id=s",
         "GET /api/queues/queue/jobs/s/steps",
         "GET /api/queues/queue/jobs/s/children/j",
         "GET /api/groups/topic/group/jobs",
@@ -308,6 +317,13 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
             .get("/api/topics/topic/life?offset=1")
             .text()
             .contains(MARKER)
+    );
+    let search = wait_for("a whole search", TIMEOUT, || {
+        Some(home.get(&format!("/api/jobs?find={MARKER}")).json()).filter(|search| search["next"].is_null())
+    });
+    assert!(
+        search["jobs"] == json!([]) && search["unsearched_count"] == 3,
+        "{search}"
     );
     search_answers(&home, "operate", &[MARKER, &receipt]);
 }

@@ -11,7 +11,7 @@ use wiber_protocol::{
 use wiber_state::{ChunkPlace, Found, Outline, Piece, Position, Selection, State};
 use wiber_storage::Log;
 
-use super::{Committed, POSITIONS, READ_BYTES, damaged, hot};
+use super::{Committed, POSITIONS, READ_BYTES, damaged, hot, sieve::Sieve};
 use crate::{
     applied::outlines::{Key, Outlines},
     read::live::LiveReader,
@@ -33,6 +33,8 @@ pub(super) struct Page {
     pub unread: Selection,
     left_bytes: usize,
     pub records: Vec<Committed>,
+    /// If present, it gets the records, and `records` stays empty.
+    pub sieve: Option<Box<Sieve>>,
 }
 
 impl Page {
@@ -43,6 +45,7 @@ impl Page {
             unread,
             left_bytes: max_bytes.max(1),
             records: Vec::new(),
+            sieve: None,
         }
     }
 
@@ -163,12 +166,33 @@ impl Page {
             }
             let indexes: Vec<u64> = positions.iter().map(|position| position.note.log_index).collect();
             let entries = reader.listed(&indexes, self.left_bytes.saturating_mul(2).min(READ_BYTES))?;
-            for (entry, position) in entries.iter().zip(positions) {
-                self.add_entry(entry, position)?;
+            for (at, (entry, position)) in entries.iter().zip(positions).enumerate() {
+                if !self.pass_over(entry, positions.get(at + 1)) {
+                    self.add_entry(entry, position)?;
+                }
             }
             positions = &positions[entries.len()..];
         }
         Ok(())
+    }
+
+    /// Skips the records of an entry that lacks the sieve's text, and returns whether it has. Only the `next` entry tells
+    /// where they end.
+    fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
+        let Some((sieve, next)) = self.sieve.as_mut().zip(next) else {
+            return false;
+        };
+        if sieve.needle.find(&entry.payload()).is_some() {
+            return false;
+        }
+        while self
+            .unread
+            .front()
+            .is_some_and(|offsets| offsets.start < next.base_offset)
+        {
+            self.unread.advance(next.base_offset);
+        }
+        true
     }
 
     fn add_entry(&mut self, entry: &Entry, position: &Position) -> io::Result<()> {
@@ -244,15 +268,20 @@ impl Page {
         &mut self,
         record_at: impl Fn(u64) -> Option<Result<Committed, DecodeError>>,
     ) -> io::Result<usize> {
-        let before = self.records.len();
+        let mut count = 0;
         while !self.is_full()
             && let Some(record) = record_at(self.unread.next_offset())
         {
             let committed = record.map_err(damaged)?;
-            self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
             self.unread.advance(committed.offset + 1);
-            self.records.push(committed);
+            count += 1;
+            if let Some(sieve) = &mut self.sieve {
+                sieve.add(committed.offset, &committed.record);
+            } else {
+                self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
+                self.records.push(committed);
+            }
         }
-        Ok(self.records.len() - before)
+        Ok(count)
     }
 }

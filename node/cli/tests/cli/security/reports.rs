@@ -70,6 +70,7 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
         "/log",
         "/topics",
         "/group-list",
+        "/queue-list",
         "/progress",
         "/clients",
         "/metrics?topics=all",

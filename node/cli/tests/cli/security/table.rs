@@ -182,3 +182,17 @@ async fn the_body_of_a_forbidden_publish_is_not_read_as_commands() {
         "ERR forbidden: the user shop lacks the right `publish` for wages in cluster.yaml\nOK bye\n"
     );
 }
+
+#[tokio::test]
+async fn a_user_without_rights_for_a_queue_is_told_which_it_needs() {
+    let cluster = Cluster::start_secure(1, "");
+    let connector = Connector::default().login(cluster.credentials("shop"));
+    let mut stream = connector.open_and_log_in(HOST, cluster.port(0)).await.unwrap();
+    stream.write_all(b"QUEUE wages\nQUIT\n").await.unwrap();
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).await.unwrap();
+    assert!(
+        answers.contains("`publish` or `subscribe` for wages"),
+        "{answers}"
+    );
+}

@@ -5,7 +5,10 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use wiber_protocol::jobs::{JobState, ListedJob, MAX_CANCELLED_AHEAD};
+use wiber_protocol::{
+    job::JobStatus,
+    jobs::{JobState, ListedJob, MAX_CANCELLED_AHEAD},
+};
 
 use crate::{
     Topics,
@@ -133,6 +136,40 @@ impl Consumer {
         let pending = self.pending().range(..end).next_back();
         dead.map(|(offset, _)| *offset)
             .max(pending.map(|(offset, _)| *offset))
+    }
+
+    /// Returns an offset below `end` such that no job between the two is in `state`, or `None` if no job below `end` is.
+    /// The state must be an open one, or dead.
+    pub(crate) fn candidate_below(
+        &self,
+        key: &Key,
+        topics: &Topics,
+        state: JobStatus,
+        end: u64,
+    ) -> Option<u64> {
+        /// One call passes over at most this many pending jobs.
+        const PASSED: usize = 64;
+        let may_be = |job: &Pending| match job.state() {
+            _ if job.is_asleep() => state == JobStatus::Sleeping,
+            // It may have timed out.
+            JobState::Running => matches!(state, JobStatus::Running | JobStatus::Retrying),
+            other => state == other.into(),
+        };
+        let source = self.source(key, topics);
+        let other = match state {
+            JobStatus::Waiting => source
+                .topic
+                .previous_stored(end)
+                .filter(|offset| *offset >= self.backlog.first_waiting(source)),
+            JobStatus::Dead => self
+                .ledger
+                .as_ref()
+                .and_then(|ledger| Some(*ledger.letters().range(..end).next_back()?.0)),
+            _ => None,
+        };
+        let mut pending = self.pending().range(other.unwrap_or(0)..end).rev().enumerate();
+        let found = pending.find(|(passed, (_, job))| *passed == PASSED || may_be(job));
+        found.map(|(_, (offset, _))| *offset).or(other)
     }
 
     /// Returns whether `more` jobs can be cancelled in the backlog.

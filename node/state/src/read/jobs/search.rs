@@ -3,12 +3,17 @@
 //! Jobs with offsets and delayed jobs are two lists, which a search merges by their times. Between two steps, a delayed job can
 //! become due and move to the top of the first list. So each step first looks for such jobs among the new offsets.
 
+mod glance;
+
 use wiber_protocol::job::{JobFilter, JobStatus};
 
+pub use self::glance::Glance;
 use super::JobView;
 use crate::{
     State,
+    consumers::Key,
     jobs::{Card, Register, Slot},
+    topic::Topic,
 };
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
@@ -19,26 +24,45 @@ const CLOCK_SLACK_MS: u64 = 60_000;
 /// The position of a search: the upper bound of the unvisited offsets, the upper bound of the unvisited delayed jobs, and the
 /// first new offset to check for jobs that became due.
 pub type SearchPosition = [u64; 3];
+/// The jobs of one step, each with the position behind it, and the position at which the search goes on.
+pub type SearchStep<T> = (Vec<(T, SearchPosition)>, Option<SearchPosition>);
+
+/// Returns when a job has got its place in its list, or 0 if that is not known.
+fn arrival_ms(card: &Card) -> u64 {
+    if card.id.is_empty() {
+        0
+    } else {
+        card.enqueued_ms + card.release.map_or(0, |(_, ms)| ms)
+    }
+}
 
 impl State {
+    /// Returns the position above the newest job, and about how many jobs a search will visit.
+    pub fn start_of_search(&self, queue: &str) -> (SearchPosition, u64) {
+        let Some(number) = self.jobs.number_of(queue) else {
+            return ([0; 3], 0);
+        };
+        let end = self.topics.next_offset(queue);
+        // The jobs from before the register may have no cards.
+        let records = self.topics.get(queue).map_or(0, Topic::records);
+        (
+            [end, self.jobs.register(number).next_delayed, end],
+            self.jobs.cards.count(number).max(records),
+        )
+    }
+
     /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
     /// where to go on. The caller must check the conditions that need the job's message.
     pub fn search_jobs(
         &self,
         queue: &str,
         filter: &JobFilter,
-        (mut position, most): (SearchPosition, usize),
+        range: (SearchPosition, usize),
         now_ms: u64,
-    ) -> (Vec<(JobView, SearchPosition)>, Option<SearchPosition>) {
-        let mut found = Vec::new();
+    ) -> SearchStep<JobView> {
         let Some(number) = self.jobs.number_of(queue) else {
-            return (found, None);
+            return (Vec::new(), None);
         };
-        match filter.state {
-            Some(JobStatus::Delayed) => position[0] = 0,
-            None | Some(JobStatus::Cancelled) => {}
-            Some(_) => position[1] = 0,
-        }
         let register = self.jobs.register(number);
         let matching = |slot, card: Option<Card>| {
             self.may_match(register, slot, card.as_ref(), filter)
@@ -49,7 +73,25 @@ impl State {
                 .is_none_or(|state| state == standing.0)
                 .then(|| self.view(register, slot, card, standing))
         };
-        let end = self.topics.next_offset(queue);
+        self.visit_jobs(number, filter, range, matching)
+    }
+
+    /// Shows the jobs of one step to `matching`. Of the filter, only the state and the time limit the visits.
+    fn visit_jobs<T>(
+        &self,
+        number: u64,
+        filter: &JobFilter,
+        (mut position, most): (SearchPosition, usize),
+        mut matching: impl FnMut(Slot, Option<Card>) -> Option<T>,
+    ) -> SearchStep<T> {
+        let mut found = Vec::new();
+        match filter.state {
+            Some(JobStatus::Delayed) => position[0] = 0,
+            None | Some(JobStatus::Cancelled) => {}
+            Some(_) => position[1] = 0,
+        }
+        let register = self.jobs.register(number);
+        let end = self.topics.next_offset(&register.queue);
         position = [
             position[0].min(end),
             position[1].min(register.next_delayed),
@@ -71,13 +113,12 @@ impl State {
             }
         }
         position[2] = end;
-        let arrival_ms = |card: &Card| {
-            if card.id.is_empty() {
-                0
-            } else {
-                card.enqueued_ms + card.release.map_or(0, |(_, ms)| ms)
-            }
-        };
+        if let Some(state) = filter
+            .state
+            .filter(|state| (JobStatus::Waiting..=JobStatus::Dead).contains(state))
+        {
+            return self.search_candidates(number, state, (position, most), matching);
+        }
         let below = |end: Slot| self.jobs.cards.within(number, end.with(0)..end).rev().peekable();
         let (mut stored, mut delayed) = (
             below(Slot::Offset(position[0])),
@@ -109,6 +150,37 @@ impl State {
                 return (found, None);
             }
             found.extend(matching(slot, card).map(|view| (view, position)));
+            if found.len() >= most {
+                break;
+            }
+        }
+        (found, Some(position))
+    }
+
+    /// Does a step for an open state, or for dead jobs. The indexes lead past the done jobs, of which there may be millions.
+    fn search_candidates<T>(
+        &self,
+        number: u64,
+        state: JobStatus,
+        (mut position, most): (SearchPosition, usize),
+        mut matching: impl FnMut(Slot, Option<Card>) -> Option<T>,
+    ) -> SearchStep<T> {
+        let (key, cards) = (
+            Key::queue(self.jobs.register(number).queue.clone()),
+            &self.jobs.cards,
+        );
+        let (group, mut found) = (self.consumers.get(&key), Vec::new());
+        for _ in 0..VISITS {
+            let of_group =
+                group.and_then(|group| group.candidate_below(&key, &self.topics, state, position[0]));
+            let of_card = cards
+                .last_with_letter(number, position[0])
+                .filter(|_| state == JobStatus::Dead);
+            let Some(slot) = of_group.max(of_card).map(Slot::Offset) else {
+                return (found, None);
+            };
+            position[0] = slot.number();
+            found.extend(matching(slot, cards.get(number, slot)).map(|view| (view, position)));
             if found.len() >= most {
                 break;
             }

@@ -1,7 +1,7 @@
 //! Makes the records that only a queue in log format 5 has: unique jobs, notes, and requests by serial.
 
 use wiber_protocol::{
-    job::{JobFilter, Steering},
+    job::{JobFilter, JobStatus, Steering},
     job_op::{JobOp, NOTES_TOPIC, Terms, Unique},
     record::{Delay, Record},
 };
@@ -15,6 +15,7 @@ impl RandomLog {
             0..3 => vec![self.unique_job()],
             3..5 => self.due_jobs(),
             5 => {
+                self.check_searches_by_state();
                 let (found, _) = self
                     .state
                     .search_jobs("S", &JobFilter::default(), ([u64::MAX; 3], 30), 0);
@@ -34,6 +35,32 @@ impl RandomLog {
             }
             _ => self.answer_with_note().unwrap_or_default(),
         }
+    }
+
+    /// A search by state follows indexes, and must find the same jobs as a visit of all.
+    fn check_searches_by_state(&self) {
+        let search = |state| {
+            let (mut filter, mut next, mut jobs) = (JobFilter::default(), Some([u64::MAX; 3]), Vec::new());
+            filter.state = state;
+            while let Some(position) = next {
+                let found;
+                (found, next) = self
+                    .state
+                    .search_jobs("S", &filter, (position, 30), self.clock_ms);
+                jobs.extend(
+                    found
+                        .iter()
+                        .map(|(view, _)| (view.record.state, view.record.serial)),
+                );
+            }
+            jobs.sort_unstable();
+            jobs
+        };
+        let by_state: Vec<_> = JobStatus::ALL
+            .iter()
+            .flat_map(|state| search(Some(*state)))
+            .collect();
+        assert_eq!(by_state, search(None));
     }
 
     fn unique_job(&mut self) -> Record {

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     job::{
-        ChildPage, Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered,
-        Steering, StepPage, Stepped, WorkerInfo, WorkerTerms,
+        ChildPage, Enqueued, Figures, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES,
+        Steered, Steering, StepPage, Stepped, WorkerInfo, WorkerList, WorkerTerms,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
     line::{RecordDetails, push_fmt},
@@ -26,11 +26,15 @@ use crate::{
 
 const USAGE_FORMAT: LineError = LineError::Usage("FORMAT");
 const USAGE_WORKER: LineError = LineError::Usage(
-    "WORKER <name> [--version <version>] [--steps] [--schedule <name>]..., with up to 64 schedules",
+    "WORKER <name> [--version <version>] [--host <host>] [--steps] [--schedule <name>]..., with up to 64 schedules",
 );
+const USAGE_WORKERS: LineError = LineError::Usage("WORKERS [--queue <queue>] [--name <worker>]");
+const USAGE_FIGURES: LineError = LineError::Usage("FIGURES [--queue <queue>] [--after <queue>]");
 const USAGE_JOB: LineError = LineError::Usage("JOB <queue> <id> [--serial <n>] [--retry | --cancel]");
+const USAGE_OUTLINE: LineError =
+    LineError::Usage("OUTLINE <queue> [--id <id>] [--serial <n>], with at least one option");
 const USAGE_SEARCH: LineError = LineError::Usage(
-    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--find <text>] [--since-ms <ms>] [--next <next>] [--limit <n> | --retry | --cancel]",
+    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--find <text>] [--since-ms <ms>] [--until-ms <ms>] [--next <next>] [--visits <n>] [--limit <n> | --retry | --cancel]",
 );
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
@@ -42,7 +46,7 @@ pub(super) const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is
 const BAD_NEXT: LineError =
     LineError::Usage("next is the value that the previous answer had under this name");
 
-/// A request about the jobs of a queue. All but the first three need log format 5.
+/// A request about the jobs of a queue. All but the first four need log format 5.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobRequest {
@@ -52,7 +56,20 @@ pub enum JobRequest {
     Leader,
     /// Describes the worker of this connection's later memberships and pulls.
     Worker(WorkerInfo),
+    Workers {
+        queue: Option<String>,
+        name: Option<String>,
+    },
+    Figures {
+        queue: Option<String>,
+        after: Option<String>,
+    },
     Get {
+        queue: String,
+        job: JobRef,
+    },
+    /// Like `Get`, but without all that a node must read from its log. With a serial, the id may be empty.
+    Outline {
         queue: String,
         job: JobRef,
     },
@@ -108,7 +125,9 @@ impl JobFilter {
             key: options.read("--key", decoded)?,
             find: options.read("--find", decoded)?,
             since_ms: options.millis("--since-ms")?,
+            until_ms: options.millis("--until-ms")?,
             next: options.take("--next").map(str::to_owned),
+            visits: options.number("--visits")?,
         })
     }
 
@@ -145,7 +164,9 @@ impl JobFilter {
         push_text(out, "key", self.key.as_deref());
         push_text(out, "find", self.find.as_deref());
         push_given(out, "since-ms", self.since_ms);
+        push_given(out, "until-ms", self.until_ms);
         push_given(out, "next", self.next.as_ref());
+        push_given(out, "visits", self.visits);
     }
 }
 
@@ -157,12 +178,23 @@ impl JobRequest {
             "FORMAT" => Self::read(rest, USAGE_FORMAT, |_| Ok(Self::Format)),
             "LEADER" => Self::read(rest, LineError::Usage("LEADER"), |_| Ok(Self::Leader)),
             "WORKER" => Self::worker(rest),
+            "WORKERS" => Self::read(rest, USAGE_WORKERS, |options| {
+                Ok(Self::Workers {
+                    queue: options.take("--queue").map(str::to_owned),
+                    name: options.read("--name", decoded)?,
+                })
+            }),
+            "FIGURES" => Self::read(rest, USAGE_FIGURES, |options| {
+                let [queue, after] = ["--queue", "--after"].map(|name| options.take(name).map(str::to_owned));
+                Ok(Self::Figures { queue, after })
+            }),
             "JOB" => Self::of_job(rest, USAGE_JOB, |queue, job, options| {
                 Ok(match options.steering() {
                     Some(steering) => Self::Steer { queue, job, steering },
                     None => Self::Get { queue, job },
                 })
             }),
+            "OUTLINE" => Self::outline(rest),
             "SEARCH" => take_topic(rest, USAGE_SEARCH).and_then(|(queue, rest)| {
                 Self::read(rest, USAGE_SEARCH, |options| {
                     let (queue, filter) = (queue.to_owned(), JobFilter::read(options)?);
@@ -211,6 +243,18 @@ impl JobRequest {
         Some(parsed.and_then(|request| request.check().map(|()| request)))
     }
 
+    fn outline(rest: &str) -> Result<Self, LineError> {
+        let (queue, rest) = take_topic(rest, USAGE_OUTLINE)?;
+        Self::read(rest, USAGE_OUTLINE, |options| {
+            let id = options.take("--id").unwrap_or_default().to_owned();
+            let (queue, serial) = (queue.to_owned(), options.number("--serial")?);
+            Ok(Self::Outline {
+                queue,
+                job: JobRef { id, serial },
+            })
+        })
+    }
+
     fn worker(rest: &str) -> Result<Self, LineError> {
         let mut words = rest.split_whitespace();
         let mut worker = WorkerInfo {
@@ -225,6 +269,7 @@ impl JobRequest {
             let value = decoded(words.next().ok_or(USAGE_WORKER)?)?;
             match option {
                 "--version" if worker.version.is_none() => worker.version = Some(value),
+                "--host" if worker.host.is_none() => worker.host = Some(value),
                 "--schedule" if worker.schedules.len() < MAX_WORKER_SCHEDULES => worker.schedules.push(value),
                 _ => return Err(USAGE_WORKER),
             }
@@ -262,6 +307,13 @@ impl JobRequest {
     pub fn check(&self) -> Result<(), LineError> {
         match self {
             Self::Format | Self::Leader | Self::Unwait { .. } => Ok(()),
+            Self::Workers { queue, name } => {
+                name.as_deref().map_or(Ok(()), check_name)?;
+                queue.as_deref().map_or(Ok(()), check_topic)
+            }
+            Self::Figures { queue, after } => {
+                queue.iter().chain(after).try_for_each(|name| check_topic(name))
+            }
             Self::Crashed { queue, .. } => check_topic(queue),
             Self::Steps { queue, request } => check_topic(queue).and(request.check()),
             Self::Worker(worker) => {
@@ -270,12 +322,17 @@ impl JobRequest {
                     .schedules
                     .iter()
                     .chain(&worker.version)
+                    .chain(&worker.host)
                     .chain([&worker.name]);
                 texts.try_for_each(|text| check_name(text))
             }
-            Self::Get { queue, job } | Self::Steer { queue, job, .. } | Self::Wait { queue, job, .. } => {
-                check_topic(queue).and(check_id(&job.id))
+            Self::Outline { queue, job } if job.id.is_empty() => {
+                check_topic(queue).and(check(job.serial.is_some(), USAGE_OUTLINE))
             }
+            Self::Get { queue, job }
+            | Self::Outline { queue, job }
+            | Self::Steer { queue, job, .. }
+            | Self::Wait { queue, job, .. } => check_topic(queue).and(check_id(&job.id)),
             Self::Search { queue, filter, limit } => {
                 check((1..=MAX_LISTED_JOBS).contains(limit), BAD_LIMIT)?;
                 check_topic(queue).and(filter.check())
@@ -294,6 +351,7 @@ impl JobRequest {
                 push_words(out, &["WORKER "]);
                 push_encoded(out, &worker.name);
                 push_text(out, "version", worker.version.as_deref());
+                push_text(out, "host", worker.host.as_deref());
                 if worker.knows_steps {
                     push_words(out, &["", "--steps"]);
                 }
@@ -309,6 +367,11 @@ impl JobRequest {
                 filter.write(queue, out);
                 push_option(out, "limit", limit);
             }
+            Self::Outline { queue, job } => {
+                push_words(out, &["OUTLINE", queue]);
+                push_given(out, "id", Some(&job.id).filter(|id| !id.is_empty()));
+                push_given(out, "serial", job.serial);
+            }
             Self::SteerAll { queue, filter, .. } => filter.write(queue, out),
             Self::Wait {
                 queue,
@@ -322,6 +385,16 @@ impl JobRequest {
                 if *is_ahead {
                     push_words(out, &["", "--ahead"]);
                 }
+            }
+            Self::Workers { queue, name } => {
+                push_words(out, &["WORKERS"]);
+                push_given(out, "queue", queue.as_ref());
+                push_text(out, "name", name.as_deref());
+            }
+            Self::Figures { queue, after } => {
+                push_words(out, &["FIGURES"]);
+                push_given(out, "queue", queue.as_ref());
+                push_given(out, "after", after.as_ref());
             }
             Self::Crashed { queue, reported } => {
                 push_words(out, &["CRASHED", queue]);
@@ -357,6 +430,8 @@ pub enum JobReply {
     /// The client address of the leader, if that is another node.
     Leader(Option<String>),
     Worker(WorkerTerms),
+    Workers(WorkerList),
+    Figures(Figures),
     Enqueued(Enqueued),
     /// `None` if the cluster does not know the job, or no longer.
     Job(Option<Box<JobRecord>>),
@@ -392,6 +467,8 @@ impl JobReply {
             Self::Format(format) => line(out, "OK format", format),
             Self::Leader(address) => line(out, "OK leader", address),
             Self::Worker(terms) => line(out, "OK worker", terms),
+            Self::Workers(list) => line(out, "OK workers", list),
+            Self::Figures(page) => line(out, "OK figures", page),
             Self::Enqueued(job) => line(out, "OK enqueued", job),
             Self::Job(job) => line(out, "OK job", job),
             Self::Crashed(job) => line(out, "OK crashed", job),

@@ -1,0 +1,71 @@
+//! Tests loaded jobs against a filter, and shows where they have its text.
+
+use wiber_protocol::job::{JobFilter, JobMatch, JobStatus};
+
+use crate::{delivery::records::Loaded, read::fetch::Needle};
+
+/// A match is shown with about this many bytes on each side.
+const CONTEXT_BYTES: usize = 40;
+
+pub(super) struct Matcher<'a> {
+    filter: &'a JobFilter,
+    needle: Option<Needle>,
+}
+
+impl<'a> Matcher<'a> {
+    pub(super) fn new(filter: &'a JobFilter) -> Self {
+        Self {
+            filter,
+            needle: filter.find.as_deref().map(Needle::new),
+        }
+    }
+
+    pub(super) fn matches(&mut self, job: &Loaded) -> bool {
+        let (record, filter) = (&job.view.record, self.filter);
+        let last_ms = record
+            .ended_ms
+            .filter(|_| record.state == JobStatus::Dead)
+            .or(record.enqueued_ms);
+        // Of a job from before log format 5 whose data has gone, not even the id is known.
+        !record.id.is_empty()
+            && filter.state.is_none_or(|state| state == record.state)
+            && (filter.name.is_none() || filter.name == record.name)
+            && (filter.key.is_none() || filter.key == record.key)
+            && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
+            && (filter.until_ms.is_none() || last_ms.map(i64::cast_unsigned) <= filter.until_ms)
+            && (self.needle.is_none() || self.first_match(job).is_some())
+    }
+
+    pub(super) fn first_match(&mut self, job: &Loaded) -> Option<JobMatch> {
+        let needle = self.needle.as_mut()?;
+        job.texts().find_map(|(field, text)| {
+            let (start, end) = needle.find(text)?;
+            Some(excerpt(field, text, start, end))
+        })
+    }
+}
+
+fn excerpt(field: &str, text: &[u8], start: usize, end: usize) -> JobMatch {
+    let (first, last) = (
+        start.saturating_sub(CONTEXT_BYTES),
+        text.len().min(end + CONTEXT_BYTES),
+    );
+    let [before, found, after] =
+        [first..start, start..end, end..last].map(|part| String::from_utf8_lossy(&text[part]));
+    let mark = |is_cut| if is_cut { "…" } else { "" };
+    // A cut may split a character.
+    JobMatch {
+        field: field.to_owned(),
+        before: [
+            mark(first > 0),
+            before.trim_start_matches(char::REPLACEMENT_CHARACTER),
+        ]
+        .concat(),
+        text: found.into_owned(),
+        after: [
+            after.trim_end_matches(char::REPLACEMENT_CHARACTER),
+            mark(last < text.len()),
+        ]
+        .concat(),
+    }
+}

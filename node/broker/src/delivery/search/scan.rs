@@ -1,0 +1,98 @@
+//! A search that looks at a given number of jobs and says how far it has come, so that a client can merge several queues.
+
+use tokio::time::Instant;
+use wiber_protocol::job::{JobFilter, JobPage, JobRecord, JobRef, JobScan, ScanPlace};
+
+use super::{Matcher, REQUEST_TIME, text_of};
+use crate::{
+    delivery::records::{Detail, Loaded},
+    read::fetch::FetchError,
+    replica::Replica,
+};
+
+fn arrival_ms(job: &Loaded) -> Option<i64> {
+    Some(
+        job.view
+            .record
+            .enqueued_ms?
+            .saturating_add_unsigned(job.view.delayed_ms),
+    )
+}
+
+impl Replica {
+    /// Ends after `visits` jobs, or after `limit` matches.
+    pub(super) async fn scan_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        limit: usize,
+        visits: u64,
+    ) -> Result<JobPage, FetchError> {
+        let (until, mut matcher) = (Instant::now() + REQUEST_TIME, Matcher::new(filter));
+        let (start, stored) = self.complete_state().await?.start_of_search(queue);
+        let (mut page, mut scan) = (
+            JobPage::default(),
+            JobScan {
+                stored,
+                ..JobScan::default()
+            },
+        );
+        let mut next = filter.position().ok();
+        if filter.next.is_none() {
+            next = Some(start);
+            if let Some(id) = &filter.find {
+                scan.exact = self.exact_job(queue, id, &mut matcher).await?;
+            }
+        }
+        while let Some(mut before) = next {
+            let most = usize::try_from(visits - scan.looked).unwrap_or(usize::MAX);
+            let found;
+            (found, next) = self.sifting_step(queue, filter, (before, most)).await?;
+            for ((at_ms, job), behind) in found {
+                scan.reached_ms = at_ms.or(scan.reached_ms);
+                if let Some(job) = job.filter(|job| matcher.matches(job)) {
+                    if page.jobs.len() == limit {
+                        next = Some(before);
+                        break;
+                    }
+                    scan.places.push(ScanPlace {
+                        at_ms: scan.reached_ms.unwrap_or(0),
+                        from: text_of(before),
+                        looked: scan.looked,
+                        matched: matcher.first_match(&job),
+                    });
+                    page.jobs.push(job.into_record(Detail::Listed));
+                }
+                scan.looked += 1;
+                before = behind;
+            }
+            if page.jobs.len() == limit || scan.looked >= visits || Instant::now() >= until {
+                break;
+            }
+        }
+        (page.next, page.scan) = (next.map(text_of), Some(scan));
+        Ok(page)
+    }
+
+    async fn exact_job(
+        &self,
+        queue: &str,
+        id: &str,
+        matcher: &mut Matcher<'_>,
+    ) -> Result<Option<Box<(i64, JobRecord)>>, FetchError> {
+        let view = {
+            let (state, id) = (self.complete_state().await?, id.to_owned());
+            state.job(
+                queue,
+                &JobRef { id, serial: None },
+                self.deliveries.clock_ms(state.clock_ms),
+            )
+        };
+        let job = self
+            .load_jobs(queue, Vec::from_iter(view), Detail::Listed)
+            .await?
+            .pop();
+        let job = job.filter(|job| matcher.matches(job));
+        Ok(job.map(|job| Box::new((arrival_ms(&job).unwrap_or(0), job.into_record(Detail::Listed)))))
+    }
+}

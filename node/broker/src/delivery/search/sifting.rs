@@ -1,0 +1,97 @@
+//! A step of a search in two passes. The first finds the few jobs that may match, and the second loads only these.
+
+use wiber_protocol::job::JobFilter;
+use wiber_state::{Glance, SearchPosition, SearchStep};
+
+use super::STEP_BYTES;
+use crate::{
+    delivery::records::{Detail, Loaded},
+    platform::pauses::share_thread,
+    read::fetch::{FetchError, Needle},
+    replica::Replica,
+};
+
+/// A step ends when it has this many jobs to load.
+const STEP_SUSPECTS: usize = 256;
+
+/// The time of a visited job, and the job if it may match.
+pub(super) type Sifted = (Option<i64>, Option<Box<Loaded>>);
+
+/// Ends a step behind the first job for which `is_last` holds.
+fn shorten<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
+    if let Some(last) = jobs.iter_mut().position(|(job, _)| is_last(job)) {
+        jobs.truncate(last + 1);
+        *next = Some(jobs[last].1);
+    }
+}
+
+impl Replica {
+    pub(super) async fn sifting_step(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        range: (SearchPosition, usize),
+    ) -> Result<SearchStep<Sifted>, FetchError> {
+        let mut step = self.find_suspects(queue, filter, range).await?;
+        let (mut views, mut bytes) = (Vec::new(), 0);
+        {
+            let state = self.complete_state().await?;
+            let now_ms = self.deliveries.clock_ms(state.clock_ms);
+            shorten(&mut step, |job| {
+                let view = job
+                    .is_suspect
+                    .then(|| state.job_at(queue, job.serial, now_ms))
+                    .flatten();
+                job.is_suspect = view.is_some();
+                bytes += view.as_ref().map_or(0, |view| view.data_bytes + view.note_bytes);
+                views.extend(view);
+                bytes >= STEP_BYTES || views.len() == STEP_SUSPECTS
+            });
+        }
+        let mut loaded = self
+            .load_jobs(queue, views, Detail::Listed)
+            .await?
+            .into_iter()
+            .map(Box::new);
+        let jobs = step.0.into_iter().map(|(glance, behind)| {
+            let job = if glance.is_suspect { loaded.next() } else { None };
+            // Only its message has the time of a job from before log format 5.
+            let at_ms = glance.at_ms.or_else(|| job.as_ref()?.view.record.enqueued_ms);
+            ((at_ms, job), behind)
+        });
+        Ok((jobs.collect(), step.1))
+    }
+
+    async fn find_suspects(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        range: (SearchPosition, usize),
+    ) -> Result<SearchStep<Glance>, FetchError> {
+        share_thread().await;
+        let (mut needle, mut bytes) = (Needle::new(filter.find.as_deref().unwrap_or_default()), 0);
+        let mut step = (self.complete_state().await?).glance_at_jobs(queue, filter, range, |text| {
+            needle.find(text.as_bytes()).is_some()
+        });
+        shorten(&mut step, |job| {
+            bytes += job.bytes;
+            bytes >= STEP_BYTES
+        });
+        let mut offsets: [Vec<u64>; 3] = Default::default();
+        for &(topic, offset) in step.0.iter().flat_map(|(job, _)| &job.records) {
+            offsets[topic].push(offset);
+        }
+        for (topic, offsets) in Glance::topics(queue).iter().zip(&mut offsets) {
+            offsets.sort_unstable();
+            offsets.dedup();
+            *offsets = Box::pin(self.sift(topic, offsets, &needle)).await?;
+        }
+        for (job, _) in &mut step.0 {
+            job.is_suspect |= job
+                .records
+                .iter()
+                .any(|(topic, offset)| offsets[*topic].binary_search(offset).is_ok());
+        }
+        Ok(step)
+    }
+}

@@ -1,0 +1,99 @@
+//! Finds the records that contain a text. A log entry has its texts as they are, so an entry without the text is not decoded.
+
+use memchr::memmem::Finder;
+use wiber_protocol::record::Record;
+use wiber_state::{Filter, Query, Start};
+
+use super::{FetchError, OnDamage, PAGE_BYTES, page::Page};
+use crate::replica::Replica;
+
+/// A text to find, in any case of ASCII letters.
+#[derive(Clone)]
+pub(crate) struct Needle {
+    finder: Finder<'static>,
+    /// Holds the searched bytes in lower case. `None` if the text has no letters.
+    lowered: Option<Vec<u8>>,
+}
+
+impl Needle {
+    pub(crate) fn new(text: &str) -> Self {
+        Self {
+            finder: Finder::new(&text.to_ascii_lowercase()).into_owned(),
+            lowered: text
+                .contains(|letter: char| letter.is_ascii_alphabetic())
+                .then(Vec::new),
+        }
+    }
+
+    /// Returns the start and the end of the first match.
+    pub(crate) fn find(&mut self, bytes: &[u8]) -> Option<(usize, usize)> {
+        if let Some(lowered) = &mut self.lowered {
+            lowered.clear();
+            lowered.extend(bytes.iter().map(u8::to_ascii_lowercase));
+        }
+        let start = self.finder.find(self.lowered.as_deref().unwrap_or(bytes))?;
+        Some((start, start + self.finder.needle().len()))
+    }
+}
+
+/// Takes the records of a page, and keeps only the offsets of those with the text.
+pub(super) struct Sieve {
+    pub needle: Needle,
+    offsets: Vec<u64>,
+}
+
+impl Sieve {
+    pub(super) fn add(&mut self, offset: u64, record: &Record) {
+        let unique = record
+            .extras()
+            .terms()
+            .and_then(|terms| Some(&terms.unique.as_ref()?.name));
+        let headers = record.headers.iter().map(|(_, value)| value);
+        let words = headers.chain(&record.extras().key).chain(unique);
+        if words
+            .map(String::as_bytes)
+            .chain([&record.body[..]])
+            .any(|text| self.needle.find(text).is_some())
+        {
+            self.offsets.push(offset);
+        }
+    }
+}
+
+impl Replica {
+    /// Returns those of the sorted `offsets` whose body, key, unique name or headers contain the text. The caller must limit
+    /// the size of the records.
+    pub(crate) async fn sift(
+        &self,
+        topic: &str,
+        mut offsets: &[u64],
+        needle: &Needle,
+    ) -> Result<Vec<u64>, FetchError> {
+        let mut found = Vec::new();
+        while let Some((&first, last)) = offsets.first().zip(offsets.last()) {
+            let is_dense = last - first + 1 == offsets.len() as u64;
+            let query = Query {
+                filter: if is_dense {
+                    Filter::All
+                } else {
+                    Filter::Offsets(offsets)
+                },
+                end: last + 1,
+                ..Query::new(topic, Start::AtLeast(first))
+            };
+            let selection = self.select(&query).await?;
+            if selection.is_empty() {
+                break;
+            }
+            let mut page = Page::new(topic, selection, PAGE_BYTES, self.outlines.clone());
+            page.sieve = Some(Box::new(Sieve {
+                needle: needle.clone(),
+                offsets: Vec::new(),
+            }));
+            let page = self.fill_page(topic, page, OnDamage::AwaitRepair).await?;
+            offsets = &offsets[offsets.partition_point(|offset| *offset < page.unread.next_offset())..];
+            found.extend(page.sieve.into_iter().flat_map(|sieve| sieve.offsets));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,46 @@
+//! What a search with [`JobFilter::visits`](super::JobFilter::visits) tells beyond its jobs. With it, a client can merge the searches of
+//! several queues by time.
+
+use serde::{Deserialize, Serialize};
+
+use super::JobRecord;
+
+/// How far one step of a search has come. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobScan {
+    /// The number of jobs that the queue has stored. It is an estimate while the queue has jobs from before log format 5.
+    pub stored: u64,
+    /// The number of jobs that this step has looked at.
+    pub looked: u64,
+    /// The time of the last of them. The remaining jobs are not newer.
+    pub reached_ms: Option<i64>,
+    /// In the first step: the newest job whose id is the text, with its time.
+    pub exact: Option<Box<(i64, JobRecord)>>,
+    /// One for each job of the page.
+    pub places: Vec<ScanPlace>,
+}
+
+/// Where a search has found a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanPlace {
+    /// When the job was enqueued, or when its delay has ended.
+    pub at_ms: i64,
+    /// The value of `next` that begins with this job.
+    pub from: String,
+    /// The number of jobs that the step has looked at before this one.
+    pub looked: u64,
+    pub matched: Option<JobMatch>,
+}
+
+/// The first place in a job that has the text of a search.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobMatch {
+    /// `data`, `key`, `name`, `unique`, `result`, `error` or `id`.
+    pub field: String,
+    /// About 40 bytes before the match. `…` marks a cut, as in `after`.
+    pub before: String,
+    /// The match as the job spells it.
+    pub text: String,
+    pub after: String,
+}

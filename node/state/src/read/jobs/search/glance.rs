@@ -1,0 +1,89 @@
+//! The first pass of a search. Most jobs lack the sought text, and building their records would take most of the time. So this pass
+//! only says where the texts of each job are.
+
+use wiber_protocol::{job::JobFilter, job_op::NOTES_TOPIC, jobs::RESULTS_PREFIX};
+
+use super::{SearchPosition, SearchStep, arrival_ms};
+use crate::{
+    State,
+    jobs::{Card, Slot, StoredResult},
+};
+
+/// A job that a search has reached.
+#[derive(Debug, Default)]
+pub struct Glance {
+    pub serial: u64,
+    /// When the job was enqueued, or when its delay has ended.
+    pub at_ms: Option<i64>,
+    /// Whether the job may match, whatever its `records` contain.
+    pub is_suspect: bool,
+    /// The records with the job's other texts: the place of each one's topic in [`Glance::topics`], and its offset.
+    pub records: Vec<(usize, u64)>,
+    /// Their size.
+    pub bytes: u64,
+}
+
+impl Glance {
+    /// Returns the topics of a queue's data, of its notes, and of its released results.
+    pub fn topics(queue: &str) -> [String; 3] {
+        [
+            queue.to_owned(),
+            NOTES_TOPIC.to_owned(),
+            [RESULTS_PREFIX, queue].concat(),
+        ]
+    }
+}
+
+impl State {
+    /// Like [`Self::search_jobs`], but returns every visited job. `has_text` tests for the filter's text.
+    pub fn glance_at_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        range: (SearchPosition, usize),
+        mut has_text: impl FnMut(&str) -> bool,
+    ) -> SearchStep<Glance> {
+        let Some(number) = self.jobs.number_of(queue) else {
+            return (Vec::new(), None);
+        };
+        let (register, topics) = (
+            self.jobs.register(number),
+            Glance::topics(queue).map(|name| self.topics.get(&name)),
+        );
+        self.visit_jobs(number, filter, range, |slot: Slot, card: Option<Card>| {
+            let mut glance = Glance {
+                serial: card.as_ref().map_or(slot.serial(), |card| card.serial(slot)),
+                at_ms: card
+                    .as_ref()
+                    .map(|card| arrival_ms(card).cast_signed())
+                    .filter(|ms| *ms > 0),
+                is_suspect: self.may_match(register, slot, card.as_ref(), filter),
+                ..Glance::default()
+            };
+            // Delayed jobs, dead letters and the errors of open jobs are in other places.
+            if let Some((offset, card)) = slot.offset().zip(card)
+                && glance.is_suspect
+                && filter.find.is_some()
+                && !card.id.is_empty()
+                && card.letter.is_none()
+                && (card.end.is_some() || card.runs.is_empty())
+            {
+                glance.is_suspect =
+                    has_text(&card.id) || self.jobs.labels.text(card.name).is_some_and(&mut has_text);
+                let result = card.end.as_ref().and_then(|end| match end.result {
+                    StoredResult::Note(offset) => Some((1, offset)),
+                    StoredResult::Released(offset) => Some((2, offset)),
+                    StoredResult::None | StoredResult::NoRoom => None,
+                });
+                let errors = card.runs.iter().filter_map(|run| Some((1, run.error?)));
+                for (topic, offset) in errors.chain(result).chain([(0_usize, offset)]) {
+                    if let Some(bytes) = topics[topic].and_then(|topic| topic.size_of(offset)) {
+                        glance.records.push((topic, offset));
+                        glance.bytes += bytes;
+                    }
+                }
+            }
+            Some(glance)
+        })
+    }
+}

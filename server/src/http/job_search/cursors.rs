@@ -1,0 +1,35 @@
+//! Keeps paused searches under random names. A kept search never changes, so a request can be repeated.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+
+use super::merge::Merge;
+
+/// The oldest searches are forgotten beyond this number, or beyond so many open queues in all of them, which take about 20 MB.
+const MAX_SEARCHES: usize = 1_024;
+const MAX_QUEUES: usize = 100_000;
+
+#[derive(Default)]
+pub(super) struct Cursors(Mutex<VecDeque<(String, Merge)>>);
+
+impl Cursors {
+    pub(super) fn get(&self, name: &str) -> Option<Merge> {
+        let all = self.0.lock();
+        all.iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, merge)| merge.clone())
+    }
+
+    pub(super) fn put(&self, merge: Merge) -> String {
+        let (name, mut queues) = (format!("{:032x}", rand::random::<u128>()), merge.open_queues());
+        let mut all = self.0.lock();
+        all.truncate(MAX_SEARCHES - 1);
+        all.retain(|(_, kept)| {
+            queues += kept.open_queues();
+            queues <= MAX_QUEUES
+        });
+        all.push_front((name.clone(), merge));
+        name
+    }
+}

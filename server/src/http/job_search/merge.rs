@@ -1,0 +1,174 @@
+//! Merges the searches of many queues by time, without I/O.
+//!
+//! Each queue has a *front*: the time of its newest match that is not answered yet, or else the time that its search has reached.
+//! Only the queue with the newest front moves. It gives its match to the answer, or takes another step. So a job is answered only when no
+//! queue can have a newer one.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use wiber_api::search::{FoundJob, JobSearch, Unsearched};
+use wiber_protocol::job::{JobFilter, JobPage, JobRecord, ScanPlace};
+
+/// The steps in a queue grow from the first number of jobs to the second. So recent jobs come soon, also among many queues.
+/// The gateway's other reads wait for a step.
+const FIRST_VISITS: u64 = 64;
+const MAX_VISITS: u64 = 4_096;
+/// A step ends at this many matches. They stay in memory until their turn, or until the request ends.
+const STEP_MATCHES: u64 = 16;
+const NAMED_UNSEARCHED: usize = 20;
+/// The front of a queue before its first step.
+const NOT_BEGUN: i64 = i64::MAX;
+
+#[derive(Clone, Default)]
+pub(super) struct Merge {
+    pub(super) filter: JobFilter,
+    /// The queues that may have further matches, by their fronts and names.
+    open: BTreeMap<(i64, String), Source>,
+    /// The figures of the other queues.
+    closed: JobSearch,
+}
+
+#[derive(Clone, Default)]
+struct Source {
+    /// `None` before the first step and after the last one.
+    next: Option<String>,
+    /// Here, `looked` of each place counts from the queue's newest job.
+    matches: VecDeque<(ScanPlace, JobRecord)>,
+    reached_ms: i64,
+    looked: u64,
+    stored: u64,
+    /// The serial of the job that was answered as exact.
+    exact: Option<u64>,
+}
+
+impl Merge {
+    pub(super) fn new(filter: JobFilter, queues: impl Iterator<Item = String>) -> Self {
+        let open: BTreeMap<_, _> = queues
+            .map(|name| ((NOT_BEGUN, name), Source::default()))
+            .collect();
+        let closed = JobSearch {
+            queues: open.len() as u64,
+            ..JobSearch::default()
+        };
+        Self { filter, open, closed }
+    }
+
+    pub(super) fn open_queues(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Returns the queue, the filter and the limit of the next step, or `None` if the answer is ready. An answer with an exact id is
+    /// ready as soon as all queues have been asked for that id.
+    pub(super) fn next_step(&self, answer: &JobSearch, limit: u64) -> Option<(String, JobFilter, u64)> {
+        let ((front_ms, queue), source) = self.open.last_key_value()?;
+        let has_begun = *front_ms != NOT_BEGUN;
+        if is_full(answer, limit) || (has_begun && !answer.exact.is_empty()) {
+            return None;
+        }
+        let mut filter = self.filter.clone();
+        filter.next.clone_from(&source.next);
+        filter.visits = Some((16 * source.looked).clamp(FIRST_VISITS, MAX_VISITS));
+        Some((queue.clone(), filter, if has_begun { STEP_MATCHES } else { 1 }))
+    }
+
+    /// Takes the result of the [next step](Self::next_step).
+    pub(super) fn add(&mut self, page: JobPage, answer: &mut JobSearch) {
+        let Some(((front_ms, queue), mut source)) = self.open.pop_last() else {
+            return;
+        };
+        let scan = page.scan.unwrap_or_default();
+        if front_ms == NOT_BEGUN {
+            source.stored = scan.stored;
+        }
+        if let Some((at_ms, job)) = scan.exact.map(|exact| *exact) {
+            source.exact = job.serial;
+            let found = FoundJob {
+                queue: queue.clone(),
+                at_ms,
+                job,
+                matched: None,
+            };
+            answer
+                .exact
+                .insert(answer.exact.partition_point(|other| other.at_ms > at_ms), found);
+        }
+        for (mut place, job) in scan.places.into_iter().zip(page.jobs) {
+            place.looked += source.looked;
+            if source.exact.is_none() || source.exact != job.serial {
+                source.matches.push_back((place, job));
+            }
+        }
+        source.looked += scan.looked;
+        (source.next, source.reached_ms) =
+            (page.next, scan.reached_ms.unwrap_or(front_ms.min(NOT_BEGUN - 1)));
+        self.put_back(queue, source);
+    }
+
+    /// Gives up the queue of the next step. With a `reason`, the answers name it.
+    pub(super) fn skip(&mut self, reason: Option<&str>) {
+        let Some(((_, queue), source)) = self.open.pop_last() else {
+            return;
+        };
+        self.closed.looked += source.looked;
+        self.closed.stored += source.looked;
+        if let Some(reason) = reason.map(str::to_owned) {
+            self.closed.stored += source.stored.saturating_sub(source.looked);
+            self.closed.unsearched_count += 1;
+            self.closed.unsearched.push(Unsearched { queue, reason });
+            self.closed
+                .unsearched
+                .sort_by(|one, other| one.queue.cmp(&other.queue));
+            self.closed.unsearched.truncate(NAMED_UNSEARCHED);
+        }
+    }
+
+    /// Moves the matches to the answer that no other job can precede.
+    pub(super) fn take_newest(&mut self, answer: &mut JobSearch, limit: u64) {
+        while !is_full(answer, limit)
+            && let Some(mut newest) = self.open.last_entry()
+            && let Some((ScanPlace { at_ms, matched, .. }, job)) = newest.get_mut().matches.pop_front()
+        {
+            let ((_, queue), source) = newest.remove_entry();
+            self.put_back(queue.clone(), source);
+            answer.jobs.push(FoundJob {
+                queue,
+                at_ms,
+                job,
+                matched,
+            });
+        }
+    }
+
+    /// Completes the answer. It drops the remaining matches, so that the next request finds them in their states of that time.
+    pub(super) fn pause(&mut self, answer: &mut JobSearch) {
+        *answer = JobSearch {
+            exact: std::mem::take(&mut answer.exact),
+            jobs: std::mem::take(&mut answer.jobs),
+            ..self.closed.clone()
+        };
+        for ((front_ms, _), source) in &mut self.open {
+            if let Some((place, _)) = std::mem::take(&mut source.matches).pop_front() {
+                (source.next, source.looked) = (Some(place.from), place.looked);
+            }
+            answer.looked += source.looked;
+            answer.stored += source.stored.max(source.looked);
+            answer.back_to_ms = Some(*front_ms);
+        }
+        answer.back_to_ms.take_if(|ms| *ms >= NOT_BEGUN - 1);
+    }
+
+    fn put_back(&mut self, queue: String, source: Source) {
+        let of_match = source.matches.front().map(|(place, _)| place.at_ms);
+        if let Some(front_ms) = of_match.or(source.next.as_ref().map(|_| source.reached_ms)) {
+            self.open.insert((front_ms, queue), source);
+        } else {
+            self.closed.looked += source.looked;
+            self.closed.stored += source.looked;
+            self.closed.back_to_ms = Some(self.closed.back_to_ms.unwrap_or(NOT_BEGUN).min(source.reached_ms));
+        }
+    }
+}
+
+fn is_full(answer: &JobSearch, limit: u64) -> bool {
+    (answer.exact.len() + answer.jobs.len()) as u64 >= limit
+}

@@ -1,0 +1,35 @@
+//! Ends a page's read early while the cluster is out. The client library would look for a majority for many seconds, and the
+//! page's polls would take all connections of the browser.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use wiber_api::{attention::outage, node_state::ClusterSummary};
+
+use crate::request::{ApiError, GatewayState};
+
+/// A read ends when two checks in a row find the cluster out. That leaves time for an election.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) fn unless_out<T>(
+    gateway: &GatewayState,
+    read: impl Future<Output = Result<T, ApiError>>,
+) -> impl Future<Output = Result<T, ApiError>> {
+    let mut read = Box::pin(read);
+    async move {
+        let (mut was_out, unavailable) = (false, StatusCode::SERVICE_UNAVAILABLE);
+        loop {
+            let refusal = match tokio::time::timeout(CHECK_INTERVAL, &mut read).await {
+                Ok(Err(refusal)) if refusal.status() == unavailable => Some(refusal),
+                Ok(answer) => return answer,
+                Err(_) => None,
+            };
+            let why = outage(&ClusterSummary::of_nodes(&gateway.cluster.view().nodes).verdict);
+            if let Some(why) = why.filter(|_| was_out || refusal.is_some()) {
+                return Err(ApiError::new(unavailable, format!("Not read, because {why}.")));
+            }
+            refusal.map_or(Ok(()), Err)?;
+            was_out = why.is_some();
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The routes `/api/overview/queues` and `/api/overview/schedules`.
+
+use std::time::Duration;
+
+use axum::{Extension, Json, extract::State};
+use schemars::JsonSchema;
+use wiber_api::{role::UserRole, words::encoded};
+use wiber_client::{Client, QUEUE_GROUP, ScheduleDetails, SchedulePage};
+use wiber_protocol::{
+    group_report::GroupList,
+    job::JOBS_FORMAT,
+    line::{check_listed_schedule_name, check_topic},
+    queue_list::{QueueList, QueueQuery, QueueRow},
+};
+
+use super::{REUSE_US_PER_TOPIC, Reports, SHORT, ask, groups::REPORT_TIMEOUT};
+use crate::{
+    http::{looking, outage::unless_out},
+    openapi::schemas::{ScheduleName, TopicName},
+    request::{ApiError, GatewayState, QueryOf, from_params},
+};
+
+const LISTED_SCHEDULES: u64 = 100;
+
+from_params!(QueueQuery {
+    filter: text_that(SHORT).unwrap_or_default(),
+    from: number().unwrap_or(0),
+});
+
+pub(super) async fn list(
+    State(reports): State<Reports>,
+    QueryOf(query): QueryOf<QueueQuery>,
+) -> Result<Json<QueueList>, ApiError> {
+    let (gateway, path) = (
+        &reports.gateway,
+        format!(
+            "/queue-list?filter={}&from={}",
+            encoded(&query.filter),
+            query.from
+        ),
+    );
+    let listing = async {
+        let _turn = reports.queue_scans.acquire().await;
+        if let Some((list, _)) = reports.queue_lists.get(&path) {
+            return Ok(Json(list));
+        }
+        let list = match ask(&gateway.cluster, &path, REPORT_TIMEOUT).await? {
+            Some(list) => list,
+            None => from_listings(gateway, &query).await?,
+        };
+        let reuse = Duration::from_micros(list.all.count * 4 * REUSE_US_PER_TOPIC);
+        reports.queue_lists.put(path, list.clone(), reuse);
+        Ok(Json(list))
+    };
+    unless_out(gateway, listing).await
+}
+
+/// Older nodes tell the progress of only the 100 groups that are worst off.
+async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<QueueList, ApiError> {
+    let queues = gateway.messages.running_client()?.queues().await?;
+    let path = format!("/group-list?filter={QUEUE_GROUP}");
+    let worst: GroupList = ask(&gateway.cluster, &path, REPORT_TIMEOUT)
+        .await?
+        .unwrap_or_default();
+    let mut list = QueueList {
+        has_records: gateway.cluster.log_format() >= Some(JOBS_FORMAT),
+        ..QueueList::default()
+    };
+    for queue in queues {
+        let mut summaries = worst.groups.iter().map(|group| &group.summary);
+        let own = summaries.find(|of| of.topic == queue.name && of.group == QUEUE_GROUP);
+        list.add(
+            QueueRow::new(queue, own.and_then(|of| of.progress.as_deref().cloned())),
+            query,
+        );
+    }
+    list.finish(query);
+    Ok(list)
+}
+
+#[derive(JsonSchema)]
+pub(super) struct ScheduleFilter {
+    /// Only the schedules of this queue.
+    #[schemars(with = "Option<TopicName>")]
+    queue: Option<String>,
+    /// The `next_after` of the previous answer.
+    #[schemars(with = "Option<ScheduleName>")]
+    after: Option<String>,
+}
+
+from_params!(ScheduleFilter {
+    queue: checked(check_topic),
+    after: checked(check_listed_schedule_name),
+});
+
+pub(super) async fn schedules(
+    State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
+    QueryOf(ScheduleFilter { queue, after }): QueryOf<ScheduleFilter>,
+) -> Result<Json<SchedulePage>, ApiError> {
+    let client = gateway.messages.running_client()?;
+    let has_own_names = gateway.cluster.log_format() >= Some(JOBS_FORMAT);
+    let listing = async {
+        if let Some(queue) = queue.as_deref().filter(|_| has_own_names) {
+            return Ok(client
+                .queue_schedules(queue)
+                .page(after.as_deref(), LISTED_SCHEDULES)
+                .await?);
+        }
+        let mut page = client.schedules_page(after.as_deref(), LISTED_SCHEDULES).await?;
+        page.schedules
+            .retain(|of| queue.as_ref().is_none_or(|queue| *queue == of.topic));
+        if has_own_names {
+            for schedule in &mut page.schedules {
+                drop_queue_from_name(client, schedule).await?;
+            }
+        }
+        Ok(page)
+    };
+    let mut page = unless_out(&gateway, listing).await?;
+    page.schedules = page
+        .schedules
+        .into_iter()
+        .map(|of| looking::schedule(role, of))
+        .collect();
+    Ok(Json(page))
+}
+
+/// Nodes list a name that several queues have as `<queue>/<name>`. A schedule's own name can have that form, too.
+async fn drop_queue_from_name(client: &Client, schedule: &mut ScheduleDetails) -> Result<(), ApiError> {
+    let Some(short) = schedule.name.strip_prefix(&format!("{}/", schedule.topic)) else {
+        return Ok(());
+    };
+    let of_run = schedule
+        .runs
+        .iter()
+        .find_map(|run| run.job_id.as_ref()?.rsplit_once('@'));
+    let is_own = match of_run {
+        Some((own, _)) => own == short,
+        None => {
+            !short.is_empty()
+                && client
+                    .queue_schedules(&schedule.topic)
+                    .get(short)
+                    .await?
+                    .is_some()
+        }
+    };
+    if is_own {
+        schedule.name.drain(..=schedule.topic.len());
+    }
+    Ok(())
+}

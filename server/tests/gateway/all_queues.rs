@@ -1,0 +1,260 @@
+//! Tests the routes that cover all queues, and the sample's queues, with a real node.
+
+use serde_json::{Value, json};
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use crate::{
+    home::{Home, real_node, without_majority},
+    http::ask,
+    reach::bearer,
+    steps::Run,
+    topics::call,
+};
+
+#[track_caller]
+fn get(home: &Home, path: &str) -> Value {
+    call(home, &format!("GET /api/{path}"), "", 200)
+}
+
+fn look(home: &Home, path: &str) -> Value {
+    let login = bearer(home, "look");
+    ask(
+        home.port,
+        "GET",
+        &format!("/api/{path}"),
+        &[("authorization", &login)],
+        "",
+    )
+    .json()
+}
+
+#[track_caller]
+fn enqueue(home: &Home, queue: &str, jobs: &Value) {
+    call(
+        home,
+        &format!("POST /api/queues/{queue}/jobs"),
+        &jobs.to_string(),
+        200,
+    );
+}
+
+/// Returns the value at `pointer` in each item of a list.
+fn each(list: &Value, pointer: &str) -> Vec<Value> {
+    let items = list.as_array().unwrap().iter();
+    items.map(|item| item.pointer(pointer).unwrap().clone()).collect()
+}
+
+/// Follows a search to its end. Returns the last answer, with the jobs of all answers.
+fn search(ask: impl Fn(&str) -> Value, query: &str) -> Value {
+    let mut whole = ask(&format!("jobs?{query}"));
+    while let Some(next) = whole["next"].as_str() {
+        let mut step = ask(&format!("jobs?{query}&next={next}"));
+        assert!(step["looked"].as_u64() >= whole["looked"].as_u64());
+        for list in ["exact", "jobs"] {
+            step[list] = [each(&whole[list], ""), each(&step[list], "")].concat().into();
+        }
+        whole = step;
+    }
+    whole
+}
+
+#[test]
+fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
+    let home = real_node("");
+    for (round, queue) in ["a", "b", "a", "c", "b", "a"].into_iter().enumerate() {
+        let job = |at: usize| {
+            let text = if at.is_multiple_of(30) {
+                "für Order 4711!"
+            } else {
+                "other"
+            };
+            json!({"id": format!("j-{round}-{at}"), "name": queue, "text": text, "delay_ms": (at == 30).then_some(600_000)})
+        };
+        enqueue(
+            &home,
+            queue,
+            &json!({"jobs": (0..100).map(job).collect::<Vec<_>>()}),
+        );
+    }
+    let all = |query: &str| search(|path| get(&home, path), query);
+    for limit in [1, 5, 50] {
+        let found = all(&format!("find=order%204711&limit={limit}"));
+        let times = each(&found["jobs"], "/at_ms");
+        assert!(times.iter().rev().map(Value::as_i64).is_sorted(), "{times:?}");
+        let ids: std::collections::HashSet<_> = each(&found["jobs"], "/job/id").into_iter().collect();
+        assert_eq!((times.len(), ids.len()), (24, 24));
+        assert_eq!(
+            [&found["looked"], &found["stored"], &found["queues"]],
+            [600, 600, 3]
+        );
+        assert_eq!(found["back_to_ms"], times[23]);
+        assert_eq!(
+            found["jobs"][0]["matched"],
+            json!({"field": "data", "before": "für ", "text": "Order 4711", "after": "!"})
+        );
+    }
+    let by_id = all("find=j-0-1");
+    assert_eq!(each(&by_id["exact"], "/job/id"), ["j-0-1"]);
+    assert_eq!(each(&by_id["jobs"], "").len(), 10);
+
+    let as_look = |query| each(&search(|path| look(&home, path), query)["jobs"], "/job/text");
+    assert!(as_look("find=4711").is_empty() && as_look("find=j-0-1").is_empty());
+    assert_eq!(as_look("find=c"), vec![Value::Null; 100]);
+    let begun = get(&home, "jobs?find=4711&limit=1");
+    let rest = format!("jobs?find=4711&next={}", begun["next"].as_str().unwrap());
+    assert!(
+        look(&home, &rest)["detail"]
+            .as_str()
+            .unwrap()
+            .contains("Search again")
+    );
+    call(&home, "DELETE b", "", 200);
+    assert_eq!(get(&home, &rest)["unsearched_count"], 0);
+}
+
+#[test]
+fn the_lists_have_each_state_and_the_raised_error() {
+    let home = real_node("");
+    let states = [
+        "dead", "sleeping", "done", "retrying", "running", "waiting", "delayed",
+    ];
+    call(&home, "PUT /api/queues/q", r#"{"ack_timeout_ms":600000}"#, 200);
+    for id in states {
+        enqueue(
+            &home,
+            "q",
+            &json!({"id": id, "name": "bill", "delay_ms": (id == "delayed").then_some(600_000)}),
+        );
+    }
+    // The group keeps only the end of this error.
+    let error = format!(
+        "Traceback:\n  File \"a.py\"\nshop.Gone: no order\n{}",
+        "KeyError: x\n".repeat(200)
+    );
+    for (verb, body) in [
+        ("reject", json!({"error": error, "error_kind": "Gone"})),
+        ("wait", json!({"name": "paid"})),
+        ("ack", json!({})),
+        (
+            "nack",
+            json!({"error": error, "error_kind": "Gone", "delay_ms": 600_000}),
+        ),
+        ("extend", json!({})),
+    ] {
+        Run::pull(&home, "q").send(verb, body, 200);
+    }
+    wait_for("each state has one job", TIMEOUT, || {
+        let list = look(&home, "overview/queues");
+        states
+            .iter()
+            .all(|state| list["queues"][0]["counts"][state] == 1)
+            .then_some(())
+    });
+    for state in states {
+        assert_eq!(
+            each(
+                &get(&home, &format!("queues/q/jobs?state={state}"))["jobs"],
+                "/id"
+            ),
+            [state]
+        );
+    }
+    let errors = wait_for("the errors are counted", TIMEOUT, || {
+        Some(get(&home, "groups/q/workers/errors")).filter(|errors| errors["is_complete"] == true)
+    });
+    assert_eq!(each(&errors["kinds"], "/text"), ["shop.Gone: no order"]);
+    assert!(!look(&home, "groups/q/workers/jobs").to_string().contains("Gone"));
+    let died_ms = get(&home, "queues/q/jobs/dead")["ended_ms"].as_u64().unwrap();
+    for (until_ms, count) in [(died_ms - 1, 0), (died_ms, 1)] {
+        let filter = json!({"state": "dead", "until_ms": until_ms}).to_string();
+        assert_eq!(
+            call(&home, "POST /api/queues/q/jobs/cancel", &filter, 200)["count"],
+            count
+        );
+    }
+    assert_eq!(
+        each(&get(&home, "workers?queue=q")["workers"], "/jobs/0/id"),
+        ["running"]
+    );
+    assert_eq!(
+        each(&look(&home, "workers")["workers"], "/jobs/0/id"),
+        [Value::Null]
+    );
+    assert_eq!(
+        each(&look(&home, "queues/q/figures")["queues"], "/names/0/name"),
+        ["bill"]
+    );
+    assert_eq!(each(&look(&home, "slowdowns")["longest"], "/name"), ["bill"]);
+
+    call(&home, "PUT /api/queues/r", "", 200);
+    for path in [
+        "q/schedules/nightly",
+        "r/schedules/nightly",
+        "r/schedules/r%2Fown",
+    ] {
+        call(
+            &home,
+            &format!("PUT /api/queues/{path}"),
+            r#"{"every_ms":86400000,"text":"secret"}"#,
+            200,
+        );
+    }
+    call(&home, "POST /api/queues/q/schedules/nightly/run", "", 200);
+    let listed = look(&home, "overview/schedules")["schedules"].take();
+    assert_eq!(each(&listed, "/name"), ["nightly", "nightly", "r/own"]);
+    assert!(listed[0]["runs"][0]["state"] == "waiting" && !listed.to_string().contains("secret"));
+    assert_eq!(
+        each(&get(&home, "overview/queues?filter=R")["queues"], "/name"),
+        ["r"]
+    );
+}
+
+#[test]
+fn without_a_majority_the_queues_are_listed_and_a_search_is_refused() {
+    let home = without_majority();
+    wait_for("the list is answered", TIMEOUT, || {
+        (home.get("/api/overview/queues").status == 200).then_some(())
+    });
+    wait_for("the search names the outage", TIMEOUT, || {
+        home.get("/api/jobs")
+            .text()
+            .contains("the cluster is out")
+            .then_some(())
+    });
+}
+
+#[test]
+fn the_sample_has_a_job_with_steps_and_leaves_nothing() {
+    let home = real_node("");
+    call(&home, "POST /api/sample", "", 200);
+    let job = wait_for("the invoice waits for its payment", TIMEOUT, || {
+        Some(home.get("/api/queues/sample.invoices/jobs/invoice-4711").json())
+            .filter(|job| job["sleeps_in"]["name"] == "paid")
+    });
+    assert_eq!(each(&job["steps"], "/kind"), ["step", "join", "wait"]);
+    assert!(job["steps"][1]["children"]["done"] == 3 && job["progress"]["fraction"] == 0.7);
+    assert_eq!(job["attempts"][0]["worker_version"], "2.0.1");
+    call(&home, "DELETE /api/sample", "", 200);
+    for list in ["topics", "queues", "schedules"] {
+        assert_eq!(get(&home, list)[list], json!([]));
+    }
+}
+
+#[test]
+fn below_format_5_the_sample_has_no_queues_and_a_search_says_what_it_lacks() {
+    let mut home = Home::without_gateway(1);
+    home.use_real_nodes();
+    let mut command = home.command();
+    command.env("WIBER_MAX_LOG_FORMAT", "4");
+    home.launch(command);
+    home.start_cluster();
+    call(&home, "PUT /api/queues/q", "", 200);
+    call(&home, "POST /api/sample", "", 200);
+    let list = get(&home, "overview/queues");
+    assert!(
+        list["has_records"] == false && list["all"]["count"] == 1,
+        "{list}"
+    );
+    assert_eq!(each(&get(&home, "jobs?find=x")["unsearched"], "/queue"), ["q"]);
+    assert_eq!(get(&home, "overview/schedules?queue=q")["schedules"], json!([]));
+}
