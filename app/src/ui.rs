@@ -1,7 +1,10 @@
 //! Components and types that several pages share: the headline, the state of a node, and error messages.
 
 pub(crate) mod addresses;
+pub(crate) mod body;
 pub(crate) mod calendar;
+pub(crate) mod chart;
+pub(crate) mod clock;
 pub(crate) mod controls;
 pub mod glossary;
 pub mod headline;

@@ -1,0 +1,189 @@
+//! Answers "slow since when?" for each name of job: in words for all queues, and in charts for one queue.
+
+mod charts;
+pub mod slowest;
+mod texts;
+
+use std::cmp::Reverse;
+
+use leptos::prelude::*;
+use leptos_router::hooks::use_location;
+use wiber_api::{
+    slowdown::RunningTime,
+    sort::sort_by_key,
+    words::{counted, encoded},
+};
+use wiber_protocol::job::{Figures, NameFigures};
+
+use self::charts::Span;
+pub use self::slowest::Slowest;
+use crate::{
+    live::use_live,
+    markup::{Markup, markup, shown},
+    pages,
+    reactive::{each_name, memo},
+    rest::{self, Loaded, Refresh},
+    ui::{
+        clock::Clock,
+        controls::button,
+        parts::{paragraph, parameter, text_if},
+        sheet::anchor,
+    },
+};
+
+/// Further names are drawn on request.
+const FIRST_NAMES: usize = 6;
+
+#[derive(Clone, Default, PartialEq)]
+struct Row {
+    key: String,
+    name: Markup,
+    finding: String,
+    charts: Markup,
+}
+
+/// Draws the `wanted` name first, then the slow names, and then those that take most of the workers' time.
+fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) -> Vec<Row> {
+    let Some(of) = figures.queues.first() else {
+        return Vec::new();
+    };
+    let judged = |name| {
+        (
+            name,
+            RunningTime::of(&of.queue, name, &of.marks, figures.at_ms).unwrap_or_default(),
+        )
+    };
+    let mut names: Vec<(&NameFigures, _)> = of.names.iter().map(judged).collect();
+    sort_by_key(&mut names, |(name, time)| {
+        // The logarithm keeps similar names from changing places all the time.
+        let work = Span::DAY.total(name).ran.sum_ms.checked_ilog2();
+        (
+            name.name.as_deref() != Some(wanted),
+            time.slowdown.is_none(),
+            Reverse(work),
+        )
+    });
+    let row = |(name, time): &(&NameFigures, RunningTime)| Row {
+        key: format!("{} {:?}", name.others, name.name),
+        name: match &name.name {
+            Some(name) => anchor(
+                &format!("{}?name={}", pages::queue(&of.queue), encoded(name)),
+                name,
+            ),
+            None => markup!("<em>{}</em>", texts::nameless(name.others)),
+        },
+        finding: texts::finding(time, clock),
+        charts: span.charts(name, &of.marks, time.slowdown.as_ref(), clock),
+    };
+    names.iter().take(most).map(row).collect()
+}
+
+fn row(rows: Memo<Vec<Row>>, key: String) -> AnyView {
+    let row = memo(move || {
+        rows.read()
+            .iter()
+            .find(|row| row.key == key)
+            .cloned()
+            .unwrap_or_default()
+    });
+    let name = memo(move || row.read().name.clone());
+    view! {
+        <div class="name-row">
+            <div>
+                <h3 inner_html=shown(move || name.get())></h3>
+                {paragraph("small alarm", memo(move || row.read().finding.clone()))}
+            </div>
+            <div class="board-charts" inner_html=shown(move || row.read().charts.clone())></div>
+        </div>
+    }
+    .into_any()
+}
+
+fn switch(span: Memo<Span>, chosen: RwSignal<Option<Span>>) -> AnyView {
+    let buttons = Span::ALL.map(|of| {
+        let is_pressed = memo(move || (span.get() == of).to_string());
+        view! { <button type="button" class="word" aria-pressed=is_pressed on:click=move |_| chosen.set(Some(of))>{of.name()}</button> }.into_any()
+    });
+    view! { <div class="end needs-wasm" role="group" aria-label="Span of the charts">{Vec::from(buttons)}</div> }.into_any()
+}
+
+fn notes(loaded: Loaded<Figures>) -> String {
+    let (stale, is_empty, full) = loaded.read(|of| {
+        (
+            of.stale,
+            of.queues.iter().all(|queue| queue.names.is_empty()),
+            of.full,
+        )
+    });
+    texts::caveat(loaded.error.get(), stale, is_empty, is_empty && full)
+}
+
+/// The router looks for the target of a link to `#names` before the figures have arrived.
+fn scroll_when_drawn(keys: Memo<Vec<String>>) {
+    let (is_drawn, hash) = (memo(move || !keys.read().is_empty()), use_location().hash);
+    Effect::new(move |_| {
+        if is_drawn.get() && hash.get_untracked() == "#names" {
+            request_animation_frame(|| {
+                if let Some(section) = document().get_element_by_id("names") {
+                    section.scroll_into_view();
+                }
+            });
+        }
+    });
+}
+
+/// The rate, failures, and waiting and running times of each name in a queue.
+#[component]
+pub fn NameCharts(queue: String) -> impl IntoView {
+    let (live, search) = (use_live(), use_location().search);
+    let loaded = rest::load::<Figures>(Refresh::Seconds(10), move || {
+        format!("/api/queues/{}/figures", encoded(&queue))
+    });
+    let (chosen, shows_all) = (RwSignal::new(None), RwSignal::new(false));
+    let span = memo(move || chosen.get().unwrap_or_else(|| loaded.read(Span::fitting)));
+    let rows = memo(move || {
+        let most = if shows_all.get() { usize::MAX } else { FIRST_NAMES };
+        let wanted = parameter(&search.read(), "name");
+        loaded.read(|of| rows(of, span.get(), texts::clock(live, of.at_ms), &wanted, most))
+    });
+    let keys = memo(move || rows.read().iter().map(|row| row.key.clone()).collect());
+    scroll_when_drawn(keys);
+    let more = memo(move || {
+        let count: usize = loaded.read(|of| of.queues.iter().map(|queue| queue.names.len()).sum());
+        let label = if shows_all.get() {
+            "show fewer names".to_owned()
+        } else {
+            format!("show all {}", counted(count as u64, "name", "names"))
+        };
+        text_if(count > FIRST_NAMES, label)
+    });
+    let deploys = memo(move || {
+        let text = loaded.read(|of| {
+            Some(texts::deploys(
+                &of.queues.first()?.marks,
+                texts::clock(live, of.at_ms),
+            ))
+        });
+        text.unwrap_or_default()
+    });
+    let content = vec![
+        paragraph("names-note", memo(move || notes(loaded))),
+        each_name(keys, move |key| row(rows, key)),
+    ];
+    let foot = vec![
+        paragraph("small q", deploys),
+        button("word", more, move || shows_all.update(|all| *all = !*all)),
+    ];
+    view! {
+        <section id="names" class="names" aria-label="Jobs by name">
+            <div class="title">
+                <h2>"Jobs by name"</h2>
+                <p>"Times are means. A dashed line marks a new version of the workers."</p>
+                {switch(span, chosen)}
+            </div>
+            <div class="set">{content}</div>
+            <div class="sheet-form">{foot}</div>
+        </section>
+    }
+    .into_any()
+}

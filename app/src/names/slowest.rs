@@ -1,0 +1,111 @@
+//! The jobs of all queues that have become slow, each in one sentence. The gateway finds them (`wiber_api::slowdown`).
+
+use leptos::prelude::*;
+use wiber_api::{
+    bidi::isolated,
+    slowdown::{RunningTime, Slowdowns},
+    words::{encoded, list},
+};
+
+use super::texts;
+use crate::{
+    live::use_live,
+    pages,
+    reactive::{each_name, memo},
+    rest::{self, Loaded, Refresh},
+    ui::{
+        controls::button,
+        parts::{link, paragraph, section, span, text_if},
+    },
+};
+
+/// Further findings are shown on request, so that the queues stay in view.
+const FIRST_FINDINGS: usize = 3;
+
+fn subject(of: &RunningTime) -> String {
+    let name = of.name.as_deref().unwrap_or(texts::nameless(of.others));
+    format!("{} in {}", isolated(name), isolated(&of.queue))
+}
+
+fn charts_path(of: &RunningTime) -> String {
+    let name = of.name.as_ref().map(|name| format!("?name={}", encoded(name)));
+    format!("{}{}#names", pages::queue(&of.queue), name.unwrap_or_default())
+}
+
+fn key(of: &RunningTime) -> String {
+    format!("{} {}", of.others, charts_path(of))
+}
+
+fn finding(loaded: Loaded<Slowdowns>, wanted: String) -> AnyView {
+    let live = use_live();
+    let of = memo(move || {
+        let found = loaded.read(|all| all.slower.iter().find(|of| key(of) == wanted).cloned());
+        found.unwrap_or_default()
+    });
+    let words = memo(move || texts::finding(&of.read(), texts::clock(live, loaded.read(|all| all.at_ms))));
+    let name = link(
+        "alarm",
+        memo(move || charts_path(&of.read())),
+        memo(move || subject(&of.read())),
+    );
+    view! { <p class="slow-finding">{name}" "{span("", words)}</p> }.into_any()
+}
+
+fn the_rest(all: &Slowdowns) -> String {
+    let longest = all
+        .longest
+        .iter()
+        .map(|of| format!("{} ({})", subject(of), texts::mean(of.mean_ms)));
+    let start = match all.slower_count {
+        0 => "No job has become clearly slower in the last day. The longest:",
+        _ => "The longest of the others:",
+    };
+    text_if(
+        !all.longest.is_empty(),
+        format!("{start} {}.", list(&longest.collect::<Vec<_>>())),
+    )
+}
+
+#[component]
+pub fn Slowest() -> impl IntoView {
+    let loaded = rest::load::<Slowdowns>(Refresh::Seconds(10), || "/api/slowdowns".to_owned());
+    let shows_all = RwSignal::new(false);
+    let keys = memo(move || {
+        let most = if shows_all.get() {
+            usize::MAX
+        } else {
+            FIRST_FINDINGS
+        };
+        loaded.read(|all| all.slower.iter().take(most).map(key).collect())
+    });
+    let more = memo(
+        move || match loaded.read(|all| (all.slower.len(), all.slower_count)) {
+            (..=FIRST_FINDINGS, _) => String::new(),
+            _ if shows_all.get() => "show fewer".to_owned(),
+            (listed, count) if count > listed as u64 => format!("show the worst {listed} of {count}"),
+            (listed, _) => format!("show all {listed}"),
+        },
+    );
+    let caveat = memo(move || {
+        let (stale, is_empty, full) = loaded.read(|all| {
+            (
+                all.stale,
+                all.slower.is_empty() && all.longest.is_empty(),
+                all.full,
+            )
+        });
+        texts::caveat(loaded.error.get(), stale, is_empty, full)
+    });
+    let content = vec![
+        paragraph("names-note", caveat),
+        each_name(keys, move |key| finding(loaded, key)),
+        button("word", more, move || shows_all.update(|all| *all = !*all)),
+        paragraph("small q", memo(move || loaded.read(the_rest))),
+    ];
+    section(
+        "slowest",
+        "Slow jobs",
+        "Those that take at least twice as long as earlier in the last day.".into_any(),
+        vec![view! { <div class="set">{content}</div> }.into_any()],
+    )
+}

@@ -1,0 +1,134 @@
+//! The sentences about slow jobs and deploys.
+
+use wiber_api::{
+    bidi::isolated,
+    slowdown::RunningTime,
+    words::{list, real, time_of_day},
+};
+use wiber_protocol::job::VersionMark;
+
+use crate::{
+    api::ApiError,
+    live::Live,
+    ui::{
+        calendar::Zone,
+        chart::time,
+        clock::Clock,
+        parts::{UNCONFIRMED, text_if},
+    },
+};
+
+/// A clock that stands at the time of the figures.
+pub(super) fn clock(live: Live, now_ms: i64) -> Clock {
+    Clock {
+        now_ms,
+        offset_min: live.utc_offset_min(),
+    }
+}
+
+pub(super) fn minute(clock: Clock, at_ms: i64) -> String {
+    time_of_day(at_ms, clock.offset_min).chars().take(5).collect()
+}
+
+/// Formats a time within the last day.
+fn moment(clock: Clock, at_ms: i64) -> String {
+    let [day, today] = [at_ms, clock.now_ms].map(|ms| Zone(clock.offset_min).date(ms));
+    minute(clock, at_ms) + &text_if(day != today, " yesterday")
+}
+
+pub(super) fn nameless(others: bool) -> &'static str {
+    if others {
+        "any other job"
+    } else {
+        "a job without a name"
+    }
+}
+
+/// Returns the words that follow the name of a slow job, and nothing for other jobs.
+pub(super) fn finding(of: &RunningTime, clock: Clock) -> String {
+    let Some(slowdown) = &of.slowdown else {
+        return String::new();
+    };
+    let cause = slowdown.version.as_ref().map_or("about".to_owned(), |version| {
+        format!("version {} at", isolated(version))
+    });
+    let factor = format!("{:.*}", usize::from(of.factor() < 3.0), of.factor());
+    format!(
+        "takes {} since {cause} {}, {} times as long as before ({}).{}",
+        mean(of.mean_ms),
+        moment(clock, slowdown.since_ms),
+        factor.trim_end_matches(".0"),
+        mean(slowdown.before_ms),
+        text_if(
+            slowdown.version.is_none(),
+            " No worker reported a new version then."
+        ),
+    )
+}
+
+pub(super) fn mean(ms: u64) -> String {
+    time(real(ms)).replace(' ', "\u{a0}")
+}
+
+pub(super) fn deploys(marks: &[VersionMark], clock: Clock) -> String {
+    let deploy = |mark: &VersionMark| {
+        let (from, to) = (isolated(mark.previous.as_ref()?), isolated(&mark.version));
+        Some(format!("from {from} to {to} at {}", moment(clock, mark.at_ms)))
+    };
+    let deploys: Vec<_> = marks.iter().filter_map(deploy).collect();
+    text_if(
+        !deploys.is_empty(),
+        format!("The workers’ version changed {}.", list(&deploys)),
+    )
+}
+
+/// Says why figures are old or missing, if they are.
+pub(super) fn caveat(error: Option<ApiError>, is_stale: bool, is_empty: bool, is_full: bool) -> String {
+    match error {
+        Some(error) => format!("There are no current figures. {}", error.detail),
+        None if is_stale => UNCONFIRMED.to_owned(),
+        None if is_full => {
+            "Some queues have no figures, because the cluster has reached its limit of names.".to_owned()
+        }
+        None => text_if(is_empty, "No attempt has ended in the last day."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_api::slowdown::Slowdown;
+
+    use super::*;
+
+    #[test]
+    fn a_finding_has_its_time_in_the_readers_zone() {
+        let words = |before_ms, version: Option<&str>, offset_min| {
+            let slowdown = Some(Slowdown {
+                before_ms,
+                since_ms: 50_700_000,
+                version: version.map(str::to_owned),
+            });
+            let of = RunningTime {
+                mean_ms: 2_100,
+                slowdown,
+                ..RunningTime::default()
+            };
+            finding(
+                &of,
+                Clock {
+                    now_ms: 80_000_000,
+                    offset_min,
+                },
+            )
+            .replace('\u{a0}', " ")
+        };
+        assert_eq!(
+            words(300, Some("1.4"), 0),
+            "takes 2.1 s since version 1.4 at 14:05, 7 times as long as before (300 ms)."
+        );
+        assert_eq!(
+            words(840, None, 120),
+            "takes 2.1 s since about 16:05 yesterday, 2.5 times as long as before (840 ms). No worker reported a new version then."
+        );
+    }
+}

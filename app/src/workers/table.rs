@@ -1,0 +1,145 @@
+//! The rows of the workers. Each job has its own row, so that its link keeps the focus while its time goes on.
+
+use wiber_api::{
+    sort::sort_by_key,
+    words::{counted, duration, grouped, roughly},
+};
+use wiber_protocol::job::{ListedWorker, RunningJob, WorkerList};
+
+use crate::{
+    markup::{Markup, markup},
+    pages,
+    ui::{
+        parts::{NONE, text_if},
+        sheet::{Columns, Row, anchor, bdi},
+    },
+};
+
+pub(super) const COLUMNS: Columns = &[
+    ("worker-name", "worker"),
+    ("", "host"),
+    ("", "version"),
+    ("worker-queues", "queues"),
+    ("num", "connected"),
+    ("num", "busy"),
+    ("worker-job", "runs"),
+    ("num worker-time", "for"),
+];
+/// The jobs and the queues of a worker in a list, and on its own page. The others are counted.
+const MOST_IN_LIST: usize = 3;
+const MOST_ALONE: usize = 200;
+
+pub(super) fn running(worker: &ListedWorker) -> u64 {
+    worker.queues.iter().map(|of| of.running).sum()
+}
+
+pub(super) fn is_silent(worker: &ListedWorker) -> bool {
+    worker.queues.iter().any(|of| of.silent)
+}
+
+fn has(text: &str, find: &str) -> bool {
+    text.to_ascii_lowercase().contains(find)
+}
+
+fn job_has(job: &RunningJob, find: &str) -> bool {
+    job.id
+        .iter()
+        .chain(&job.name)
+        .chain([&job.queue])
+        .any(|text| has(text, find))
+}
+
+/// Returns the workers that mention `find`, which is in lower case. Those that do not answer come first.
+pub(super) fn matching<'a>(of: &'a WorkerList, find: &str) -> Vec<&'a ListedWorker> {
+    let matches = |worker: &&ListedWorker| {
+        let queues = worker.queues.iter().map(|of| &of.queue);
+        let mut texts = queues
+            .chain([&worker.name])
+            .chain(&worker.host)
+            .chain(&worker.version);
+        texts.any(|text| has(text, find)) || worker.jobs.iter().any(|job| job_has(job, find))
+    };
+    let mut workers: Vec<_> = of.workers.iter().filter(matches).collect();
+    sort_by_key(&mut workers, |worker| !is_silent(worker));
+    workers
+}
+
+fn worker_cells(worker: &ListedWorker, most: usize, now_ms: i64) -> [Markup; 6] {
+    let capacity: Option<u64> = worker.queues.iter().map(|of| of.capacity).sum();
+    let state = match capacity {
+        _ if is_silent(worker) => markup!(r#" <b class="alarm nw">does not answer</b>"#),
+        Some(0) => markup!(" <em>takes no more jobs</em>"),
+        _ => Markup::default(),
+    };
+    let queues = worker
+        .queues
+        .iter()
+        .take(most)
+        .map(|of| markup!("{} ", anchor(&pages::queue(&of.queue), &of.queue)));
+    let further = worker.queues.len().saturating_sub(most);
+    let places = capacity
+        .filter(|places| *places > 0)
+        .map(|places| format!(" of {}", grouped(places)));
+    [
+        markup!("{}{state}", anchor(&pages::worker(&worker.name), &worker.name); state),
+        worker.host.as_deref().map_or(Markup::of(&NONE), bdi),
+        worker.version.as_deref().map_or(Markup::of(&NONE), bdi),
+        markup!(
+            r#"{}<em class="nw">{}</em>"#,
+            queues.collect::<Markup>(),
+            text_if(further > 0, format!("and {further} more"))
+        ),
+        Markup::of(&roughly(age_ms(worker.since_ms, now_ms))),
+        markup!("{}{}", grouped(running(worker)), places.unwrap_or_default()),
+    ]
+}
+
+fn age_ms(at_ms: i64, now_ms: i64) -> u64 {
+    (now_ms - at_ms).try_into().unwrap_or(0)
+}
+
+fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
+    let id = job.id.as_deref().unwrap_or_default();
+    let path = match job.serial {
+        Some(_) => pages::job(&job.queue, id, job.serial),
+        None => pages::record(&job.queue, job.offset),
+    };
+    let name = job
+        .name
+        .clone()
+        .unwrap_or_else(|| format!("job {} of {}", job.offset, job.queue));
+    let attempt = text_if(job.attempt > 1, format!(" attempt {}", job.attempt));
+    [
+        markup!(r#"{} <code class="q">{}</code><em>{attempt}</em>"#, anchor(&path, &name), bdi(id); attempt),
+        Markup::of(
+            &job.started_ms
+                .map_or(NONE.to_owned(), |at_ms| duration(age_ms(at_ms, now_ms))),
+        ),
+    ]
+}
+
+/// The first row also describes the worker. The jobs that mention `find` come first, and otherwise the oldest.
+pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i64) -> Vec<Row> {
+    let most = if is_alone { MOST_ALONE } else { MOST_IN_LIST };
+    let mut jobs: Vec<_> = worker.jobs.iter().collect();
+    sort_by_key(&mut jobs, |job| !job_has(job, find));
+    let mut lines: Vec<_> = jobs.iter().take(most).map(|job| job_cells(job, now_ms)).collect();
+    let further = running(worker).saturating_sub(lines.len() as u64);
+    let rest = match (lines.len(), further) {
+        (0, 0) => Some(markup!("<em>nothing</em>")),
+        (_, 0) => None,
+        (0, _) => Some(Markup::of(&counted(further, "job", "jobs"))),
+        _ if is_alone => Some(markup!("<em>and {} more</em>", grouped(further))),
+        _ => Some(anchor(
+            &pages::worker(&worker.name),
+            &format!("and {} more", grouped(further)),
+        )),
+    };
+    lines.extend(rest.map(|rest| [rest, Markup::default()]));
+    let mut first = worker_cells(worker, most, now_ms);
+    let row = |(at, line): (usize, [Markup; 2])| {
+        let key = format!("{at} {:?}", (&worker.name, &worker.host, &worker.version));
+        (key, std::mem::take(&mut first).into_iter().chain(line).collect())
+    };
+    lines.into_iter().enumerate().map(row).collect()
+}

@@ -1,0 +1,232 @@
+//! Says which jobs have become slow, and since which deploy.
+//!
+//! A name's day is divided into levels of running time (`levels.rs`). The name is slow if its newest level is at least
+//! twice as high as the usual level before the rise. A new version is named only if it came at the time of the rise.
+
+mod levels;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::job::{Figures, NameFigures, VersionMark};
+
+use self::levels::{Level, MIN_ATTEMPTS, Period, Sample};
+use crate::words::real;
+
+const MIN_FACTOR: f64 = 2.0;
+/// A busy machine or a slow disk adds this much to any job.
+const MIN_INCREASE_MS: f64 = 100.0;
+/// A shorter rise is a hiccup. After a deploy, the second limit applies.
+const MIN_LASTING_MS: i64 = 120_000;
+const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
+/// The first worker of a version may join this long before the rise.
+const DEPLOY_LEAD_MS: f64 = 120_000.0;
+/// A shorter level on the way up belongs to the rise, as in a rolling deploy.
+const MAX_RAMP_MS: i64 = 900_000;
+/// A level with this many attempts that has lasted this long is usual, whatever came before it.
+const SETTLED_ATTEMPTS: u64 = 30;
+const SETTLED_MS: i64 = 3_600_000;
+/// A name has recovered when this many of its newest attempts were fast.
+const RECOVERY_ATTEMPTS: u64 = 10;
+/// Further slow names are only counted.
+const MAX_SLOWER: usize = 20;
+const MAX_LONGEST: usize = 3;
+
+/// The slow jobs of all queues. Dates are milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Slowdowns {
+    pub at_ms: i64,
+    /// Whether the node could not confirm that it is current.
+    pub stale: bool,
+    /// Whether queues may be missing, because the cluster has no room for more figures.
+    pub full: bool,
+    /// The number of names that have become slow.
+    pub slower_count: u64,
+    /// Up to 20 of them, the largest factor first.
+    pub slower: Vec<RunningTime>,
+    /// Of the other names, the three that take longest.
+    pub longest: Vec<RunningTime>,
+}
+
+/// How long the jobs of one name take.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RunningTime {
+    pub queue: String,
+    /// `null` for the jobs without a name, and with `others`.
+    pub name: Option<String>,
+    /// Whether this sums up the names that have no figures of their own.
+    pub others: bool,
+    /// The mean of the attempts since the running time last changed.
+    pub mean_ms: u64,
+    pub slowdown: Option<Slowdown>,
+}
+
+/// A rise of the running time that still lasts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Slowdown {
+    /// The mean running time before the rise.
+    pub before_ms: u64,
+    /// The time of the deploy, or else an estimate.
+    pub since_ms: i64,
+    /// The version that was deployed at the time of the rise, if any.
+    pub version: Option<String>,
+}
+
+impl Slowdowns {
+    pub fn of(figures: &Figures) -> Self {
+        let times = figures.queues.iter().flat_map(|of| {
+            let names = of.names.iter();
+            names.filter_map(|name| RunningTime::of(&of.queue, name, &of.marks, figures.at_ms))
+        });
+        let (mut slower, mut longest): (Vec<_>, Vec<_>) = times.partition(|time| time.slowdown.is_some());
+        let slower_count = slower.len() as u64;
+        slower.sort_by(|a, b| b.factor().total_cmp(&a.factor()));
+        slower.truncate(MAX_SLOWER);
+        longest.sort_by_key(|time| Reverse(time.mean_ms));
+        longest.truncate(MAX_LONGEST);
+        Self {
+            at_ms: figures.at_ms,
+            stale: figures.stale,
+            full: figures.full,
+            slower_count,
+            slower,
+            longest,
+        }
+    }
+}
+
+impl RunningTime {
+    /// Returns `None` if no attempt has ended.
+    pub fn of(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
+        let periods = levels::periods(name, now_ms);
+        let levels = levels::divide(&periods);
+        // A spike on top of a slowdown does not hide the slowdown.
+        let rises = levels
+            .windows(2)
+            .rev()
+            .take_while(|pair| pair[0].mean() < pair[1].mean());
+        let slowdown =
+            (0..=rises.count()).find_map(|spikes| slowdown(&levels[..levels.len() - spikes], marks));
+        Some(Self {
+            queue: queue.to_owned(),
+            name: name.name.clone(),
+            others: name.others,
+            mean_ms: levels.last()?.core().ran.mean_ms()?,
+            slowdown: slowdown.filter(|found| !has_recovered(&periods, found)),
+        })
+    }
+
+    /// How many times as long as before the jobs take.
+    pub fn factor(&self) -> f64 {
+        let before_ms = self.slowdown.as_ref().map_or(self.mean_ms, |of| of.before_ms);
+        real(self.mean_ms) / real(before_ms.max(1))
+    }
+}
+
+/// Finds the rise that has led to the last of `levels`.
+fn slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
+    let now = levels.last()?;
+    let rise_after = |at: usize| Rise::between(&levels[at], &levels[at + 1..]);
+    let mut at = (0..levels.len() - 1).rfind(|at| ends_with_baseline(&levels[..=*at], now))?;
+    while at > 0 && levels[at - 1].mean() < levels[at].mean() && ends_with_baseline(&levels[..at], now) {
+        let is_ramp = levels[at].lasted_ms() < MAX_RAMP_MS && rise_after(at).deploy(marks).is_none();
+        if !levels[at].is_one_period() && !is_ramp {
+            break;
+        }
+        at -= 1;
+    }
+    let (rise, slow) = (rise_after(at), &levels[at + 1..]);
+    let deploy = rise.deploy(marks);
+    let least_ms = deploy.map_or(MIN_LASTING_MS, |_| MIN_LASTING_AFTER_DEPLOY_MS);
+    let has_lasted = now.last.start_ms - slow[0].first.start_ms >= least_ms;
+    (has_lasted && pooled(slow).ran.count >= MIN_ATTEMPTS).then(|| Slowdown {
+        before_ms: levels[at].core().ran.mean_ms().unwrap_or_default(),
+        since_ms: deploy.map_or(rise.likely_ms, |mark| mark.at_ms),
+        version: deploy.map(|mark| mark.version.clone()),
+    })
+}
+
+fn pooled(levels: &[Level]) -> Sample {
+    levels.iter().map(|level| level.all).sum()
+}
+
+/// Whether the last of `levels` is much faster than `now`, and is no dip, run of luck, or time in which jobs failed at once.
+fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
+    let is_fast =
+        |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);
+    levels.last().is_some_and(|level| {
+        let attempts = level.all.ran.count;
+        let lead = levels.iter().map(|of| {
+            if is_fast(of) {
+                of.lasted_ms()
+            } else {
+                -of.lasted_ms()
+            }
+        });
+        let is_usual = if attempts >= SETTLED_ATTEMPTS {
+            level.lasted_ms() >= SETTLED_MS || lead.sum::<i64>() > 0
+        } else {
+            lead.sum::<i64>() > 0 && attempts >= MIN_ATTEMPTS && pooled(levels).differs_from(now.all)
+        };
+        is_fast(level)
+            && is_usual
+            && level.all.failed * 2 <= attempts
+            && level.core().differs_from(now.core())
+    })
+}
+
+/// Notices a recovery before it has enough attempts for a level of its own.
+fn has_recovered(periods: &[Period], slowdown: &Slowdown) -> bool {
+    let mut newest = Sample::default();
+    for period in periods.iter().rev() {
+        newest = newest + period.sample;
+        if newest.ran.count >= RECOVERY_ATTEMPTS {
+            break;
+        }
+    }
+    newest.mean() < real(slowdown.before_ms) * levels::MIN_STEP
+}
+
+/// When the running time rose.
+#[expect(clippy::struct_field_names, reason = "names end in their unit")]
+struct Rise {
+    earliest_ms: i64,
+    likely_ms: i64,
+    latest_ms: i64,
+}
+
+impl Rise {
+    /// The period of the rise has fast and slow attempts, so its mean tells how much of it came after the rise.
+    #[expect(clippy::cast_possible_truncation, reason = "durations, rounded")]
+    fn between(before: &Level, after: &[Level]) -> Self {
+        let fast_ms = before.mean();
+        let risen = after.iter().take(1 + usize::from(after[0].is_one_period()));
+        let slow_ms = risen.map(Level::mean).fold(fast_ms + 1.0, f64::max);
+        let slow_share = |of: Period| ((of.sample.mean() - fast_ms) / (slow_ms - fast_ms)).clamp(0.0, 1.0);
+        let doubt = |of: Period| 0.25 + 1.0 / real(of.sample.ran.count);
+        let part_ms = |of: Period, share: f64| (real(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
+        let (fast, slow) = (before.last, after[0].first);
+        Self {
+            // An attempt is counted at its end.
+            earliest_ms: fast.end_ms + part_ms(slow, 1.0 - slow_share(slow) - doubt(slow))
+                - part_ms(fast, slow_share(fast) + doubt(fast))
+                - (DEPLOY_LEAD_MS + slow_ms) as i64,
+            likely_ms: slow.end_ms - part_ms(slow, slow_share(slow)) - part_ms(fast, slow_share(fast)),
+            latest_ms: slow.end_ms - part_ms(slow, slow_share(slow) - doubt(slow)),
+        }
+    }
+
+    fn deploy<'a>(&self, marks: &'a [VersionMark]) -> Option<&'a VersionMark> {
+        marks
+            .iter()
+            .filter(|mark| {
+                mark.previous.is_some() && (self.earliest_ms..=self.latest_ms).contains(&mark.at_ms)
+            })
+            .min_by_key(|mark| mark.at_ms.abs_diff(self.likely_ms))
+    }
+}

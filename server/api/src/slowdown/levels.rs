@@ -1,0 +1,171 @@
+//! Divides a name's day into levels: stretches of time whose running times differ by more than chance.
+//!
+//! The method is binary segmentation. The day is split where its two sides differ most, and so is each side. Neighbours
+//! are then joined again unless their means are several standard errors apart.
+
+use std::{iter::Sum, ops::Add};
+
+use wiber_protocol::job::{Durations, FIGURE_SERIES, NameFigures};
+
+use crate::words::real;
+
+/// Fewer attempts have no mean worth stating.
+pub(super) const MIN_ATTEMPTS: u64 = 5;
+/// The least ratio between the means of neighbouring levels.
+pub(super) const MIN_STEP: f64 = 1.5;
+/// The least distance between those means. It is high because every time of the day is tried, for every name.
+const MIN_STANDARD_ERRORS: f64 = 4.0;
+/// A few attempts can be alike by chance, so the standard deviation counts as at least this share of the mean.
+const MIN_DEVIATION: f64 = 0.3;
+
+/// Some attempts that have ended.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Sample {
+    pub(super) ran: Durations,
+    pub(super) failed: u64,
+    /// An upper bound for the sum of the squared times: each bucket's sum times its maximum.
+    squares: f64,
+}
+
+impl Sample {
+    pub(super) fn mean(self) -> f64 {
+        (real(self.ran.sum_ms) / real(self.ran.count)).max(1.0)
+    }
+
+    fn variance(self) -> f64 {
+        (self.squares / real(self.ran.count) - self.mean().powi(2)).max((MIN_DEVIATION * self.mean()).powi(2))
+    }
+
+    /// Uses the larger variance for both samples, because a small sample may have missed the rare long jobs.
+    pub(super) fn differs_from(self, other: Self) -> bool {
+        let (low, high) = (self.mean().min(other.mean()), self.mean().max(other.mean()));
+        let variance = self.variance().max(other.variance());
+        let error = (variance / real(self.ran.count) + variance / real(other.ran.count)).sqrt();
+        high >= low * MIN_STEP && high - low >= error * MIN_STANDARD_ERRORS
+    }
+}
+
+impl Add for Sample {
+    type Output = Self;
+
+    fn add(mut self, other: Self) -> Self {
+        self.ran.merge(other.ran);
+        self.failed += other.failed;
+        self.squares += other.squares;
+        self
+    }
+}
+
+impl Sum for Sample {
+    fn sum<I: Iterator<Item = Self>>(samples: I) -> Self {
+        samples.fold(Self::default(), Self::add)
+    }
+}
+
+/// A bucket in which an attempt has ended.
+#[derive(Clone, Copy)]
+pub(super) struct Period {
+    pub(super) start_ms: i64,
+    pub(super) end_ms: i64,
+    pub(super) sample: Sample,
+}
+
+/// Consecutive periods with about the same running time.
+pub(super) struct Level {
+    pub(super) first: Period,
+    pub(super) last: Period,
+    pub(super) all: Sample,
+}
+
+impl Level {
+    pub(super) fn mean(&self) -> f64 {
+        self.core().mean()
+    }
+
+    /// Leaves out the first and the last period if they stand out: they may have attempts of a neighbour.
+    pub(super) fn core(&self) -> Sample {
+        let mut kept = self.all;
+        for edge in [self.last.sample, self.first.sample] {
+            if kept.ran.count >= edge.ran.count + MIN_ATTEMPTS {
+                let mut rest = kept;
+                rest.ran.count -= edge.ran.count;
+                rest.ran.sum_ms = rest.ran.sum_ms.saturating_sub(edge.ran.sum_ms);
+                rest.squares -= edge.squares;
+                if !(0.9..1.1).contains(&(edge.mean() / rest.mean())) {
+                    kept = rest;
+                }
+            }
+        }
+        kept
+    }
+
+    pub(super) fn is_one_period(&self) -> bool {
+        self.first.start_ms == self.last.start_ms
+    }
+
+    pub(super) fn lasted_ms(&self) -> i64 {
+        self.last.end_ms - self.first.start_ms
+    }
+}
+
+/// Joins the three series into one, oldest first. Each attempt is in one period, which is as short as possible.
+pub(super) fn periods(name: &NameFigures, now_ms: i64) -> Vec<Period> {
+    let mut periods = Vec::<Period>::new();
+    for (at, buckets) in name.series.iter().enumerate().rev() {
+        let finer = FIGURE_SERIES[..at].last();
+        let until_ms = finer.map_or(i64::MAX, |(step_ms, count)| {
+            now_ms - (step_ms * (count - 1)).cast_signed()
+        });
+        let wanted = periods.last().map_or(i64::MIN, |last| last.end_ms)..until_ms;
+        let buckets = buckets
+            .iter()
+            .filter(|of| of.ran.count > 0 && wanted.contains(&of.at_ms));
+        periods.extend(buckets.map(|of| Period {
+            start_ms: of.at_ms,
+            end_ms: of.at_ms + FIGURE_SERIES[at].0.cast_signed(),
+            sample: Sample {
+                ran: of.ran,
+                failed: of.failed,
+                squares: real(of.ran.sum_ms) * real(of.ran.max_ms),
+            },
+        }));
+    }
+    periods
+}
+
+pub(super) fn divide(periods: &[Period]) -> Vec<Level> {
+    if periods.len() < 2 {
+        return periods
+            .iter()
+            .map(|&only| Level {
+                first: only,
+                last: only,
+                all: only.sample,
+            })
+            .collect();
+    }
+    let (earlier, later) = periods.split_at(sharpest_change(periods));
+    let mut levels = divide(earlier);
+    for mut level in divide(later) {
+        while let Some(before) = levels.pop_if(|before| !before.core().differs_from(level.core())) {
+            (level.first, level.all) = (before.first, before.all + level.all);
+        }
+        levels.push(level);
+    }
+    levels
+}
+
+/// Returns the split with the least squared error. Logarithms keep a single long job from deciding it.
+fn sharpest_change(periods: &[Period]) -> usize {
+    let values: Vec<_> = periods.iter().map(|of| of.sample.mean().ln()).collect();
+    let mean = values.iter().sum::<f64>() / real(values.len());
+    let (mut excess, mut best) = (0.0, (1e-9, values.len() / 2));
+    for (at, value) in (1..values.len()).zip(&values) {
+        excess += value - mean;
+        let gain = excess * excess / real(at * (values.len() - at));
+        if gain > best.0 {
+            best = (gain, at);
+        }
+    }
+    best.1
+}
