@@ -41,6 +41,8 @@ const ROUTINE: &[&str] = &[
     "/api/groups/{topic}/{group}/steps",
     "/api/groups/{topic}/{group}/wait",
     "/api/nats/tail",
+    "/api/queues/{queue}/job/again",
+    "/api/queues/{queue}/job/signal",
     "/api/queues/{queue}/jobs",
     "/api/queues/{queue}/jobs/{id}/signal",
     "/api/topics/{topic}/records",
@@ -51,8 +53,8 @@ const ROUTINE: &[&str] = &[
     "/login",
     "/logout",
 ];
-/// The functions whose argument `id` is a part of a message, which no line shows.
-const JOB_FUNCTIONS: [&str; 2] = ["/api/fn/cancel_job", "/api/fn/retry_job"];
+/// The ends of the paths whose argument `id` is a part of a message, which no line shows.
+const JOB_REQUESTS: [&str; 4] = ["/job/cancel", "/job/retry", "/api/fn/cancel_job", "/api/fn/retry_job"];
 /// The socket whose parameters can change the settings of a group.
 const MEMBER_SOCKET: &str = "/live/records/{pattern}";
 /// The arguments in a larger body are not shown.
@@ -185,7 +187,7 @@ pub(super) fn note_arguments(request: Request) -> Request {
         line: line.clone(),
         query: listed_query(&request),
         body: Vec::new(),
-        names_job: JOB_FUNCTIONS.contains(&request.uri().path()),
+        names_job: JOB_REQUESTS.iter().any(|end| request.uri().path().ends_with(end)),
     };
     request.map(|body| {
         Body::new(body.map_frame(move |frame| {

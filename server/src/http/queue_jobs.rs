@@ -2,6 +2,8 @@
 
 mod enqueue;
 mod filtered;
+mod page_actions;
+mod page_reads;
 mod step_reads;
 mod step_writes;
 
@@ -49,6 +51,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
     }
     enqueue::routes()
         .merge(filtered::routes())
+        .merge(page_reads::routes())
+        .merge(page_actions::routes())
         .merge(step_writes::routes())
         .merge(step_reads::routes())
         .merge(routes)

@@ -127,6 +127,35 @@ impl Session {
         Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
     }
 
+    /// Returns what the state knows of a job, with a strong read. It costs the same however large the job's texts are.
+    pub async fn job_outline(
+        &self,
+        queue: &str,
+        job: &JobRef,
+        account: &Arc<Account>,
+    ) -> Result<Option<JobRecord>, GroupRefusal> {
+        self.authorize(SubjectUse::read(queue, None)).await?;
+        let replica = self.replica_of_queue(queue).await?;
+        let _room = account.room_for_answer(0).await;
+        let Some(mut view) = replica.find_job(queue, job).await? else {
+            return Ok(None);
+        };
+        // A job from before log format 5 has its id only in its message.
+        if view.record.id.is_empty() {
+            let loaded = replica.load_jobs(queue, vec![view.clone()], Detail::End).await?;
+            view = loaded.into_iter().next().map_or(view, |job| job.view);
+        }
+        replica.add_facts(&mut view, None);
+        let (mut record, state) = (view.record, replica.state.read());
+        let now_ms = replica.deliveries.clock_ms(state.clock_ms);
+        state.add_steps(queue, &mut record, now_ms, |other| {
+            other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok()
+        });
+        state.add_hindrance(queue, &mut record, now_ms);
+        record.error = None;
+        Ok(Some(record))
+    }
+
     /// Does one step of a search, with a strong read.
     pub async fn search_jobs(
         &self,

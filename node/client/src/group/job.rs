@@ -2,6 +2,7 @@
 
 mod enqueue;
 mod older;
+mod overview;
 mod requests;
 mod steps;
 mod waits;
@@ -131,15 +132,23 @@ impl JobHandle {
 
     /// Returns the job's record with a strong read, or `None` if the cluster does not know the job. It needs log format 5.
     pub async fn get(&self) -> Result<Option<JobRecord>, WorkError> {
-        let request = JobRequest::Get {
-            queue: self.queue.clone(),
-            job: self.job.clone(),
-        };
+        let (queue, job) = (self.queue.clone(), self.job.clone());
+        self.read(&JobRequest::Get { queue, job }).await
+    }
+
+    async fn read(&self, request: &JobRequest) -> Result<Option<JobRecord>, WorkError> {
         let result = |reply| match reply {
             JobReply::Job(record) => Some(record.map(|record| *record)),
             _ => None,
         };
-        self.client.read_jobs(&request, result).await
+        self.client.read_jobs(request, result).await
+    }
+
+    /// Like [`Self::get`], but cheap enough to repeat: the record lacks the job's key, options, data, result and errors. Its
+    /// `held_up` also says why a waiting job does not start. If the handle has a serial, its id may be empty.
+    pub async fn outline(&self) -> Result<Option<JobRecord>, WorkError> {
+        let (queue, job) = (self.queue.clone(), self.job.clone());
+        self.read(&JobRequest::Outline { queue, job }).await
     }
 
     /// Runs a delayed or retrying job now, and a dead one again. It needs log format 5.

@@ -95,21 +95,18 @@ impl Responder<'_> {
 /// Carries out a request, and returns the line that answers it.
 async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -> Vec<u8> {
     let (queue, reply) = match &request {
-        JobRequest::Format => (
-            "",
-            session
-                .log_format()
-                .await
-                .map(JobReply::Format)
-                .map_err(Into::into),
-        ),
-        JobRequest::Get { queue, job } => (
-            &**queue,
-            session
-                .job(queue, job, &account)
-                .await
-                .map(|job| JobReply::Job(job.map(Box::new))),
-        ),
+        JobRequest::Format => {
+            let format = session.log_format().await;
+            ("", format.map(JobReply::Format).map_err(Into::into))
+        }
+        JobRequest::Get { queue, job } => {
+            let job = session.job(queue, job, &account).await;
+            (&**queue, job.map(|job| JobReply::Job(job.map(Box::new))))
+        }
+        JobRequest::Outline { queue, job } => {
+            let found = session.job_outline(queue, job, &account).await;
+            (&**queue, found.map(|job| JobReply::Job(job.map(Box::new))))
+        }
         JobRequest::Steer { queue, job, steering } => (
             &**queue,
             session
@@ -180,6 +177,14 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
                 .await
                 .map(JobReply::Signalled),
         ),
+        JobRequest::Workers { queue, name } => {
+            let list = session.workers(queue.as_deref(), name.as_deref(), &account).await;
+            ("", list.map(JobReply::Workers).map_err(Into::into))
+        }
+        JobRequest::Figures { queue, after } => {
+            let page = session.figures(queue.as_deref(), after.as_deref(), &account);
+            ("", page.await.map(JobReply::Figures))
+        }
         _ => return refusals::written(|out| LineError::Unknown.write(out)),
     };
     refusals::written(|out| match reply {

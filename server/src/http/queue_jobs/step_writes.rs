@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use wiber_api::role::UserRole;
-use wiber_client::{Group, JobProgress, JobSignal, JobStep, Piece, Publish, Step, StepKind, Stepped};
+use wiber_client::{Group, JobHandle, JobProgress, JobSignal, JobStep, Piece, Publish, Step, StepKind, Stepped};
 use wiber_protocol::{job::MAX_WAIT_MS, line::check_name};
 
 use super::{enqueue::FurtherJob, handle, no_job, queue_error};
@@ -285,7 +285,7 @@ from_params!(Signal {
 
 /// The answer to a signal that the job has now.
 #[derive(Serialize, JsonSchema)]
-struct Signalled {
+pub(super) struct Signalled {
     /// Always `signalled`.
     status: &'static str,
 }
@@ -301,11 +301,14 @@ async fn signal(
         data: content(asked.text, asked.base64)?.into(),
         content_type: asked.content_type,
     };
-    let is_known = handle(&gateway, &names)?
-        .signal(&signal)
-        .await
-        .map_err(queue_error)?;
-    is_known
-        .then_some(Json(Signalled { status: "signalled" }))
-        .ok_or_else(no_job)
+    Signalled::send(&handle(&gateway, &names)?, &signal).await
+}
+
+impl Signalled {
+    pub(super) async fn send(job: &JobHandle, signal: &JobSignal) -> Result<Json<Self>, ApiError> {
+        let is_known = job.signal(signal).await.map_err(queue_error)?;
+        is_known
+            .then_some(Json(Self { status: "signalled" }))
+            .ok_or_else(no_job)
+    }
 }

@@ -132,15 +132,23 @@ impl Consumer {
                 self.backlog.is_lane_paused(lane_of(own_key, settings.lanes)),
                 "cannot start, because its lane is paused",
             ),
-            (job.state == JobState::Retrying, "waits for its next attempt"),
             (
-                self.definition.by_key() && own_key.is_some() && !self.has_steps(offset),
+                job.next_attempt_ms > Some(now_ms.cast_signed()),
+                "waits for its next attempt",
+            ),
+            (
+                self.pending().get(&offset).map_or_else(
+                    || own_key.is_some_and(|key| self.backlog.is_locked(key)),
+                    |job| job.place == Place::Queued,
+                ),
                 "waits for the earlier jobs of its key, because its queue has the order key",
             ),
         ];
         let is_idle = matches!(job.state, JobState::Waiting | JobState::Retrying) && !job.sleeping;
+        let lane = lane_of(own_key, settings.lanes);
         causes
             .into_iter()
+            .chain(self.backlog.limits(lane, self.pending(), now_ms))
             .find_map(|(is_so, cause)| (is_idle && is_so).then_some(cause))
     }
 }

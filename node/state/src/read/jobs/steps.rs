@@ -147,6 +147,16 @@ impl State {
         });
     }
 
+    /// Says why a waiting or retrying job does not start, unless it only waits for a free worker.
+    pub fn add_hindrance(&self, queue: &str, record: &mut JobRecord, now_ms: u64) {
+        let key = crate::Key::queue(queue);
+        if let Some((group, offset)) = self.consumers.get(&key).zip(record.offset)
+            && let Some(cause) = group.hindrance(&key, &self.topics, offset, now_ms)
+        {
+            record.held_up = Some(format!("the job {cause}"));
+        }
+    }
+
     fn parent_of(&self, link: Link) -> Option<ParentJob> {
         let (number, offset) = self
             .jobs

@@ -115,6 +115,41 @@ impl Backlog {
         list
     }
 
+    /// Returns whether a pending job has the lock of `key`.
+    pub(crate) fn is_locked(&self, key: &str) -> bool {
+        self.locks.get(key).is_some_and(|lock| lock.is_taken)
+    }
+
+    /// Returns for each limit whether it holds back a job of this lane, and the words for that.
+    pub(crate) fn limits(&self, name: &str, pending: &PendingJobs, now_ms: u64) -> [(bool, &'static str); 5] {
+        let (lanes, group) = (self.lanes.as_ref(), &self.definition.settings);
+        let lane = lanes.and_then(|lanes| Some(lanes.get(lanes.find(name)?)));
+        [
+            (
+                lane.is_some_and(|lane| lane.deferred_until_ms > now_ms),
+                "waits, because a worker has deferred its lane",
+            ),
+            (
+                lane.is_some_and(|lane| lane.places() == 0),
+                "waits, because its lane runs as many jobs as it may",
+            ),
+            (
+                lane.is_some_and(|lane| lane.window.opens_ms(lane.settings.rate) > now_ms),
+                "waits for the rate limit of its lane",
+            ),
+            (
+                group
+                    .max_running
+                    .is_some_and(|most| pending.tally().at_workers >= most),
+                "waits, because its queue runs as many jobs as it may",
+            ),
+            (
+                lanes.is_some_and(|lanes| lanes.window.opens_ms(group.rate) > now_ms),
+                "waits for the rate limit of its queue",
+            ),
+        ]
+    }
+
     /// Returns why the jobs of a lane do not start, and until when (0 if unknown). `inner` is a cause in the jobs themselves:
     /// a locked key or a backoff.
     fn wait_of(

@@ -1,0 +1,83 @@
+//! The documents of a job's page. What changes is small and asked for every second. The texts are asked for only after a change.
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::job::JobRecord;
+
+/// The page gets this much of a text, and can edit no longer one.
+const TEXT_BYTES: usize = 128 << 10;
+const BINARY_BYTES: usize = 512;
+
+/// How a job stands.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobOutline {
+    /// Without key, options, data, result and errors. `null` if the queue does not have the job.
+    pub job: Option<JobRecord>,
+    /// The serial of the job that the id names now, if that is another job.
+    pub newer_serial: Option<u64>,
+}
+
+/// What a job's outline lacks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobTexts {
+    /// With whole errors, and without data, result and steps.
+    pub job: JobRecord,
+    /// `null` once the data has gone.
+    pub data: Option<Content>,
+    pub result: Option<Content>,
+}
+
+/// The start of a job's data or result, or of a step's value.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Content {
+    /// Up to 128 KiB. `null` for binary content.
+    pub text: Option<String>,
+    /// Up to 512 bytes of binary content.
+    pub binary: Vec<u8>,
+    /// The size of the whole.
+    pub size_bytes: u64,
+}
+
+impl Content {
+    pub fn of(bytes: &[u8]) -> Self {
+        let text = str::from_utf8(bytes).ok();
+        let binary_bytes = if text.is_some() { 0 } else { BINARY_BYTES };
+        Self {
+            text: text.map(|text| text[..text.floor_char_boundary(TEXT_BYTES)].to_owned()),
+            binary: bytes[..bytes.len().min(binary_bytes)].to_vec(),
+            size_bytes: bytes.len() as u64,
+        }
+    }
+
+    pub fn shown_bytes(&self) -> u64 {
+        self.text.as_ref().map_or(self.binary.len(), String::len) as u64
+    }
+
+    /// Returns the text, unless it is cut.
+    pub fn whole_text(&self) -> Option<&str> {
+        self.text
+            .as_deref()
+            .filter(|_| self.shown_bytes() == self.size_bytes)
+    }
+}
+
+/// Up to ten children of a join, by their positions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ListedChildren {
+    pub children: Vec<ListedChild>,
+    /// If more children may follow, the value of `from` for the next request.
+    pub next: Option<u64>,
+}
+
+/// One child. If its record has gone, `queue` is empty and `job` has only the state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ListedChild {
+    pub position: u64,
+    pub queue: String,
+    /// Its outline, with the start of its result and the cause of its error.
+    pub job: JobRecord,
+}

@@ -1,0 +1,169 @@
+//! The routes with which the page of a job acts. They take the job's serial, so that they never hit a newer job with its id.
+
+use axum::{Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+use wiber_client::{JobOptions, JobSignal, NewJob, OnDuplicate, Steered};
+use wiber_protocol::{
+    job::Enqueued,
+    job_op::HEADER_CONTENT_TYPE,
+    line::{check_id, check_name},
+};
+
+use super::{
+    answer, handle,
+    page_reads::{take_values, whole},
+    step_writes::Signalled,
+};
+use crate::{
+    http::body::JsonBody,
+    messages::CHANGE_TIMEOUT,
+    openapi::{Routes, Section},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params, publish_error},
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new(Section::Dashboard)
+        .for_operate("POST /api/queues/{queue}/job/retry", retry)
+        .summary("retry_shown_job", "Retry the job with an id and a serial")
+        .errors(&[409, 503, 504])
+        .for_operate("POST /api/queues/{queue}/job/cancel", cancel)
+        .summary("cancel_shown_job", "Cancel the job with an id and a serial")
+        .errors(&[409, 503, 504])
+        .for_publish("POST /api/queues/{queue}/job/signal", signal)
+        .summary("signal_shown_job", "Signal the job with an id and a serial")
+        .errors(&[409, 503, 504])
+        .for_publish("POST /api/queues/{queue}/job/again", again)
+        .summary("enqueue_job_again", "Enqueue a copy of a job")
+        .details("The copy has the job's name, key, headers, priority, limit of attempts and unique name. It has no delay, steps or parent.")
+        .errors(&[409, 503, 504, 507])
+}
+
+#[derive(JsonSchema)]
+struct ShownJob {
+    id: String,
+    serial: Option<u64>,
+}
+
+from_params!(ShownJob {
+    id: checked(check_id) => given,
+    serial: number(),
+});
+
+async fn retry(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(ShownJob { id, serial }): JsonBody<ShownJob>,
+) -> Result<Json<Steered>, ApiError> {
+    answer(handle(&gateway, &(queue, id))?.with_serial(serial).retry().await)
+}
+
+async fn cancel(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(ShownJob { id, serial }): JsonBody<ShownJob>,
+) -> Result<Json<Steered>, ApiError> {
+    answer(handle(&gateway, &(queue, id))?.with_serial(serial).cancel().await)
+}
+
+#[derive(JsonSchema)]
+struct TypedSignal {
+    id: String,
+    serial: Option<u64>,
+    /// The name of the wait.
+    name: String,
+    /// The signal's data, up to 256 KiB.
+    text: Option<String>,
+    content_type: Option<String>,
+}
+
+from_params!(TypedSignal {
+    id: checked(check_id) => given,
+    serial: number(),
+    name: checked(check_name) => given,
+    text: text(),
+    content_type: checked(check_name),
+});
+
+async fn signal(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(asked): JsonBody<TypedSignal>,
+) -> Result<Json<Signalled>, ApiError> {
+    let signal = JobSignal {
+        name: asked.name,
+        data: asked.text.unwrap_or_default().into(),
+        content_type: asked.content_type,
+    };
+    Signalled::send(
+        &handle(&gateway, &(queue, asked.id))?.with_serial(asked.serial),
+        &signal,
+    )
+    .await
+}
+
+#[derive(JsonSchema)]
+struct JobCopy {
+    id: String,
+    serial: Option<u64>,
+    /// The id of the copy. A request that is sent again stores no second copy.
+    new_id: String,
+    /// Replaces the job's data.
+    text: Option<String>,
+    /// Whether the copy takes over the unique name of a job that has not ended.
+    #[schemars(with = "Option<bool>")]
+    replaces: bool,
+}
+
+from_params!(JobCopy {
+    id: checked(check_id) => given,
+    serial: number(),
+    new_id: checked(check_id) => given,
+    text: text(),
+    replaces: flag(),
+});
+
+async fn again(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(asked): JsonBody<JobCopy>,
+) -> Result<Json<Enqueued>, ApiError> {
+    let client = gateway.messages.running_client()?.creating_queues(false);
+    let mut old = whole(&client.job(&queue, &asked.id).with_serial(asked.serial)).await?;
+    let [Some(data), _] = take_values(&mut old)? else {
+        let detail = "The job cannot be copied, because its data, key and headers have gone.";
+        return Err(ApiError::new(StatusCode::NOT_FOUND, detail));
+    };
+    let mut options = JobOptions::default();
+    if asked.replaces && old.unique.is_some() && !old.state.has_ended() {
+        options.on_duplicate = OnDuplicate::Replace;
+    }
+    (options.name, options.priority) = (old.name, old.priority.unwrap_or(0));
+    (options.max_deliveries, options.unique) = (old.max_deliveries, old.unique);
+    let mut copy = NewJob::new(asked.text.map_or(data, String::into_bytes)).options(options);
+    old.headers.extend(
+        old.content_type
+            .map(|value| (HEADER_CONTENT_TYPE.to_owned(), value)),
+    );
+    for (name, value) in old.headers {
+        copy = copy.header(name, value);
+    }
+    let copy = old
+        .key
+        .into_iter()
+        .fold(copy, NewJob::key)
+        .id(&asked.new_id)
+        .deadline(CHANGE_TIMEOUT);
+    let stored = client
+        .enqueue(&queue, copy)
+        .await
+        .map_err(|error| publish_error(error, &asked.new_id))?;
+    let mut enqueued = Enqueued::default();
+    // The same id means an earlier copy of this request, and another id the job that has the unique name.
+    (enqueued.id, enqueued.duplicate) = (stored.id().to_owned(), stored.id() != asked.new_id);
+    enqueued.serial = stored.serial();
+    Ok(Json(enqueued))
+}

@@ -1,0 +1,319 @@
+//! The routes from which the page of a job reads. No answer but a download grows with the job's data.
+//!
+//! The job is named in the query, because a browser would remove an id such as `..` from a path. A step is named by its number,
+//! because the role `look` does not get its name.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension, Json,
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use futures_util::{future::try_join_all, stream};
+use schemars::JsonSchema;
+use tokio::time::Instant;
+use wiber_api::{
+    board::cause_line,
+    job_page::{Content, JobOutline, JobTexts, ListedChild, ListedChildren},
+    role::UserRole,
+};
+use wiber_client::{ChildJob, ChildQuery, Client, JobHandle, JobRecord, JobStatus, JobStep};
+use wiber_protocol::line::check_id;
+
+use super::{no_job, queue_error};
+use crate::{
+    connections::Connection,
+    http::{board::SEARCH_TIME, download::Download, looking, outage::unless_out},
+    openapi::{Describe, Operation, Routes, Section},
+    request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
+};
+
+const PAGE_CHILDREN: usize = 10;
+const PREVIEW_BYTES: usize = 200;
+const CHILD_STATES: [(&str, &[JobStatus]); 5] = [
+    (
+        "open",
+        &[
+            JobStatus::Waiting,
+            JobStatus::Running,
+            JobStatus::Retrying,
+            JobStatus::Sleeping,
+        ],
+    ),
+    ("done", &[JobStatus::Done]),
+    ("dead", &[JobStatus::Dead]),
+    ("cancelled", &[JobStatus::Cancelled]),
+    ("lost", &[JobStatus::Lost]),
+];
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new(Section::Dashboard)
+        .for_look("GET /api/queues/{queue}/job", outline)
+        .summary("get_job_outline", "Get a job without its texts")
+        .for_look("GET /api/queues/{queue}/job/children", children)
+        .summary("get_job_children", "List ten children of a job")
+        .for_publish("GET /api/queues/{queue}/job/texts", texts)
+        .summary(
+            "get_job_texts",
+            "Get a job's errors, and the start of its data and result",
+        )
+        .for_publish("GET /api/queues/{queue}/job/value", value)
+        .summary("get_job_value", "Get the start of a step's value")
+        .for_publish("GET /api/queues/{queue}/job/download", download)
+        .summary(
+            "download_job_value",
+            "Download a job's data or result, or a step's value",
+        )
+}
+
+#[derive(JsonSchema)]
+struct JobPart {
+    /// The job's id. The role `look` may not give it.
+    id: Option<String>,
+    /// The job's serial. Without it, the id names its newest job.
+    serial: Option<u64>,
+    /// For a value or for children, the place of the step in the job's record, from 0.
+    step: Option<u64>,
+    /// For a value without a `step`, whether it is the job's result instead of its data.
+    #[schemars(with = "Option<bool>")]
+    result: bool,
+    /// Only the children that are `open`, `done`, `dead`, `cancelled` or `lost`.
+    #[schemars(with = "Option<String>")]
+    state: Option<&'static [JobStatus]>,
+    /// The position of the first child.
+    from: Option<u64>,
+}
+
+from_params!(JobPart {
+    id: checked(check_id),
+    serial: number(),
+    step: number(),
+    result: flag(),
+    state: one_of(&CHILD_STATES),
+    from: number(),
+});
+
+/// A request about one job.
+struct Asked {
+    gateway: GatewayState,
+    role: UserRole,
+    client: Client,
+    job: JobHandle,
+    part: JobPart,
+}
+
+impl FromRequestParts<GatewayState> for Asked {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, ApiError> {
+        let PathOf::<String>(queue) = PathOf::from_request_parts(request, gateway).await?;
+        let QueryOf::<JobPart>(part) = QueryOf::from_request_parts(request, gateway).await?;
+        let role = request.extensions.get().copied().unwrap_or(UserRole::Look);
+        match (&part.id, part.serial) {
+            (None, None) => return Err(ApiError::invalid("Name the job by its `id` or its `serial`.")),
+            (Some(_), _) if role == UserRole::Look => {
+                return Err(ApiError::new(StatusCode::FORBIDDEN, role.explanation()));
+            }
+            _ => {}
+        }
+        let mut client = gateway.messages.running_client()?.clone();
+        if let Some(connection) = request.extensions.get::<Arc<Connection>>() {
+            client = client.metered(connection.clone());
+        }
+        Ok(Self {
+            gateway: gateway.clone(),
+            role,
+            job: client
+                .job(&queue, part.id.as_deref().unwrap_or_default())
+                .with_serial(part.serial),
+            client,
+            part,
+        })
+    }
+}
+
+impl Describe for Asked {
+    fn describe(operation: &mut Operation<'_>) {
+        PathOf::<String>::describe(operation);
+        QueryOf::<JobPart>::describe(operation);
+        operation.errors(&[409, 503]);
+    }
+}
+
+impl Asked {
+    async fn outline_of(&self, job: &JobHandle) -> Result<Option<JobRecord>, ApiError> {
+        unless_out(&self.gateway, async { job.outline().await.map_err(queue_error) }).await
+    }
+
+    /// Returns a handle with both id and serial, and the step that the request names.
+    async fn find(&self) -> Result<(JobHandle, Option<JobStep>), ApiError> {
+        let found = self.outline_of(&self.job).await?.ok_or_else(no_job)?;
+        let job = self
+            .client
+            .job(self.job.queue(), &found.id)
+            .with_serial(found.serial);
+        let step = (0..).zip(found.steps).find(|(at, _)| Some(*at) == self.part.step);
+        Ok((job, step.map(|(_, step)| step)))
+    }
+
+    async fn value(&self) -> Result<Vec<u8>, ApiError> {
+        let (job, step) = self.find().await?;
+        if self.part.step.is_none() {
+            let [data, result] = take_values(&mut whole(&job).await?)?;
+            return if self.part.result { result } else { data }.ok_or_else(no_part);
+        }
+        // Steps of different kinds can share a name.
+        let (step, mut next) = (step.ok_or_else(no_part)?, Some(0));
+        while let Some(from) = next {
+            let page = job
+                .steps(Some(&step.name), from)
+                .await
+                .map_err(queue_error)?
+                .ok_or_else(no_job)?;
+            if let Some(found) = page.steps.into_iter().find(|other| other.kind == step.kind) {
+                return Ok(bytes_of(found.text, found.base64)?.unwrap_or_default());
+            }
+            next = page.next;
+        }
+        Err(no_part())
+    }
+
+    async fn listed(&self, child: ChildJob) -> Result<ListedChild, ApiError> {
+        let mut job = JobRecord::default();
+        if let (Some(queue), Some(id)) = (&child.queue, &child.id) {
+            let handle = self.client.job(queue, id).with_serial(child.serial);
+            job = self.outline_of(&handle).await?.unwrap_or_default();
+        }
+        // The join keeps the end that it has counted, even if the child was retried later.
+        if child.state.has_ended() || job.serial.is_none() {
+            job.state = child.state;
+        }
+        (job.steps, job.parent) = (Vec::new(), None);
+        job.error = child
+            .error
+            .map(|error| cause_line(&error, child.error_kind.as_deref()));
+        job.result = child
+            .result
+            .map(|text| match text.floor_char_boundary(PREVIEW_BYTES) {
+                end if end < text.len() => format!("{}…", &text[..end]),
+                _ => text,
+            });
+        Ok(ListedChild {
+            position: child.position,
+            queue: child.queue.unwrap_or_default(),
+            job: looking::job(self.role, job),
+        })
+    }
+}
+
+fn no_part() -> ApiError {
+    ApiError::new(
+        StatusCode::NOT_FOUND,
+        "The job has no such value or join, or no longer.",
+    )
+}
+
+pub(super) async fn whole(job: &JobHandle) -> Result<JobRecord, ApiError> {
+    Box::pin(job.get()).await.map_err(queue_error)?.ok_or_else(no_job)
+}
+
+fn bytes_of(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, ApiError> {
+    let binary = base64
+        .map(|encoded| BASE64.decode(encoded))
+        .transpose()
+        .map_err(|error| {
+            ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("The node has sent invalid base64: {error}."),
+            )
+        })?;
+    Ok(binary.or(text.map(String::into_bytes)))
+}
+
+/// Takes the data and the result out of a record.
+pub(super) fn take_values(job: &mut JobRecord) -> Result<[Option<Vec<u8>>; 2], ApiError> {
+    Ok([
+        bytes_of(job.text.take(), job.base64.take())?,
+        bytes_of(job.result.take(), job.result_base64.take())?,
+    ])
+}
+
+async fn outline(asked: Asked) -> Result<Json<JobOutline>, ApiError> {
+    let job = asked.outline_of(&asked.job).await?;
+    let (id, mut newer_serial) = (job.as_ref().map_or(asked.job.id(), |job| &job.id), None);
+    if asked.part.serial.is_some() && !id.is_empty() {
+        let newest = asked.outline_of(&asked.client.job(asked.job.queue(), id)).await?;
+        let own = job.as_ref().and_then(|job| job.serial);
+        newer_serial = newest
+            .and_then(|job| job.serial)
+            .filter(|serial| Some(*serial) != own);
+    }
+    let job = job.map(|job| looking::job(asked.role, job));
+    Ok(Json(JobOutline { job, newer_serial }))
+}
+
+async fn texts(asked: Asked) -> Result<Json<JobTexts>, ApiError> {
+    let mut job = whole(&asked.find().await?.0).await?;
+    let [data, result] = take_values(&mut job)?.map(|bytes| bytes.as_deref().map(Content::of));
+    job.steps.clear();
+    Ok(Json(JobTexts { job, data, result }))
+}
+
+async fn value(asked: Asked) -> Result<Json<Content>, ApiError> {
+    Ok(Json(Content::of(&asked.value().await?)))
+}
+
+async fn download(
+    Extension(connection): Extension<Arc<Connection>>,
+    asked: Asked,
+) -> Result<Download, ApiError> {
+    let part = match asked.part.step {
+        Some(_) => "step",
+        None if asked.part.result => "result",
+        None => "data",
+    };
+    let (name, bytes) = (format!("{}-{part}", asked.job.queue()), asked.value().await?);
+    Download::new(&connection, name, stream::iter([Ok(bytes)]))
+}
+
+async fn children(asked: Asked) -> Result<Json<ListedChildren>, ApiError> {
+    let (job, step) = asked.find().await?;
+    let (join, until) = (step.ok_or_else(no_part)?.name, Instant::now() + SEARCH_TIME);
+    let states: Vec<_> = asked
+        .part
+        .state
+        .map_or(vec![None], |states| states.iter().copied().map(Some).collect());
+    let (mut found, mut next) = (Vec::new(), asked.part.from.or(Some(0)));
+    // One child more shows whether a full page is the last one.
+    while let Some(from) = next.take_if(|_| found.len() <= PAGE_CHILDREN && Instant::now() < until) {
+        for state in &states {
+            let (join, state, limit) = (join.clone(), *state, Some(PAGE_CHILDREN as u64 + 1));
+            let page = job
+                .children(&ChildQuery {
+                    join,
+                    state,
+                    from,
+                    limit,
+                })
+                .await;
+            let page = page.map_err(queue_error)?.ok_or_else(no_part)?;
+            found.extend(page.children);
+            next = next.into_iter().chain(page.next).min();
+        }
+        // The list is complete only as far as the shortest page has come.
+        found.retain(|child| next.is_none_or(|next| child.position < next));
+        found.sort_by_key(|child| child.position);
+        found.dedup_by_key(|child| child.position);
+    }
+    let next = found.get(PAGE_CHILDREN).map(|child| child.position).or(next);
+    let children = try_join_all(
+        found
+            .into_iter()
+            .take(PAGE_CHILDREN)
+            .map(|child| asked.listed(child)),
+    )
+    .await?;
+    Ok(Json(ListedChildren { children, next }))
+}
