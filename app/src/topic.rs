@@ -2,7 +2,6 @@
 //!
 //! The URL says what is shown (`place`). `list` keeps a bounded window of previews, `detail` loads one whole message.
 
-mod body;
 mod browser;
 
 mod delayed;
@@ -30,7 +29,7 @@ use crate::{
     group,
     reactive::{derived, memo},
     role::may,
-    ui::{calendar, controls},
+    ui::{body, calendar, controls},
 };
 
 #[component]

@@ -24,6 +24,7 @@ pub struct Loaded<T: Send + Sync + 'static> {
     /// Why the newest request failed. If there is a `value` too, it is outdated.
     pub error: RwSignal<Option<ApiError>>,
     reloads: RwSignal<u32>,
+    requests: StoredValue<Requests>,
 }
 
 impl<T: Send + Sync> Clone for Loaded<T> {
@@ -38,6 +39,11 @@ impl<T: Send + Sync> Loaded<T> {
     /// Repeats the request now.
     pub fn reload(self) {
         self.reloads.try_update(|count| *count += 1);
+    }
+
+    /// Returns whether a request is on its way. A reload would drop its answer.
+    pub fn is_loading(self) -> bool {
+        self.requests.read_value().is_running
     }
 
     /// Returns a part of the document, or the default while there is none.
@@ -61,10 +67,12 @@ pub fn load<T: DeserializeOwned + Send + Sync>(
             value.set(parsed);
         }
     };
+    let (reloads, requests) = keep_loaded(refresh, memo(path), Box::new(take));
     Loaded {
         value,
         error,
-        reloads: keep_loaded(refresh, memo(path), Box::new(take)),
+        reloads,
+        requests,
     }
 }
 
@@ -80,8 +88,8 @@ struct Requests {
     taken: (String, Option<Answer>),
 }
 
-/// The part of [`load`] that is compiled only once. Returns the signal that causes a reload.
-fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> RwSignal<u32> {
+/// The part of [`load`] that is compiled only once. Returns the signal that causes a reload, and the state of the requests.
+fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> (RwSignal<u32>, StoredValue<Requests>) {
     let first_path = path.get_untracked();
     let first = (!first_path.is_empty())
         .then(|| rendered::answer(&first_path))
@@ -139,5 +147,5 @@ fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> RwSignal<u32
             start();
         }
     });
-    reloads
+    (reloads, requests)
 }

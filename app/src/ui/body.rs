@@ -15,12 +15,12 @@ use crate::markup::{Markup, markup};
 const MAX_INDENT: usize = 16;
 const HEX_LINE_BYTES: usize = 16;
 
-pub(super) fn is_json(text: &str) -> bool {
+pub(crate) fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// Makes control characters visible, except line feeds and tabs.
-pub(super) fn visible(text: &str) -> Markup {
+pub(crate) fn visible(text: &str) -> Markup {
     let mut html = Markup::default();
     let mut start = 0;
     for (at, letter) in
@@ -61,7 +61,7 @@ fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Indents JSON, or the start of it.
-pub(super) fn indented(json: &str) -> Markup {
+pub(crate) fn indented(json: &str) -> Markup {
     let (mut html, mut depth, mut previous) = (Markup::default(), 0_usize, "");
     let mut tokens = tokens(json).peekable();
     while let Some(token) = tokens.next() {
@@ -83,7 +83,7 @@ pub(super) fn indented(json: &str) -> Markup {
 }
 
 /// Shows the preview of a JSON object as names and values on one line. Returns `None` for any other text.
-pub(super) fn fields(preview: &str) -> Option<Vec<Markup>> {
+pub(crate) fn fields(preview: &str) -> Option<Vec<Markup>> {
     let is_valid = match preview.strip_suffix('…') {
         Some(start) => serde_json::from_str::<IgnoredAny>(start).is_err_and(|error| error.is_eof()),
         None => is_json(preview),
@@ -114,7 +114,7 @@ pub(super) fn fields(preview: &str) -> Option<Vec<Markup>> {
     Some(all)
 }
 
-pub(super) fn hex_dump(bytes: &[u8]) -> Markup {
+pub(crate) fn hex_dump(bytes: &[u8]) -> Markup {
     let letter = |&byte: &u8| {
         if matches!(byte, b' '..=b'~') {
             char::from(byte)

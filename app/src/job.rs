@@ -1,0 +1,148 @@
+//! The page of one job: `/queues/:queue/job?id=&serial=`.
+//!
+//! The page asks for the job's outline every second, and for its texts only after a failure or an end. Each part of the page is a
+//! memo, so an update replaces only what has changed. Once it has found a job, the page keeps to it by its serial.
+
+mod actions;
+mod attempts;
+mod children;
+mod contents;
+mod copying;
+mod facts;
+mod headline;
+mod state;
+#[cfg(test)]
+mod tests;
+mod waterfall;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_location;
+use wiber_api::bidi::isolated;
+
+use self::{
+    actions::Actions,
+    headline::{Told, absent, tell},
+    state::{Address, Job},
+};
+use crate::{
+    job_table::title,
+    markup::markup,
+    pages,
+    reactive::{each_name, memo},
+    ui::{
+        parts::{block, parameter, span, stale_note, text_if},
+        sheet::anchor,
+        title_text,
+    },
+};
+
+#[component]
+pub fn JobPage() -> impl IntoView {
+    let location = use_location();
+    let address =
+        Memo::new(
+            move |old: Option<&Address>| match &pages::segments(&location.pathname.read())[..] {
+                [_, queue, last] if last == "job" => Address {
+                    queue: queue.clone(),
+                    id: parameter(&location.search.read(), "id"),
+                    serial: parameter(&location.search.read(), "serial").parse().ok(),
+                },
+                // The URL changes before the next page replaces this one.
+                _ => old.cloned().unwrap_or_default(),
+            },
+        );
+    // A new key gives the next job new elements, without the open tracebacks and scroll positions of this one.
+    each_name(memo(move || vec![address.read().href()]), move |_| {
+        untrack(|| page(Job::load(address.get())))
+    })
+}
+
+fn page(job: Job) -> AnyView {
+    let actions = Actions::new(job);
+    let parts = move || {
+        let beside = vec![attempts::attempts(job), contents::contents(job)];
+        vec![
+            facts::facts(job),
+            waterfall::waterfall(job),
+            view! { <div class="two">{beside}</div> }.into_any(),
+            children::children(job),
+        ]
+    };
+    view! {
+        <div class="job-page">
+            {vec![lede(job, actions), stale_note(job.outline.error, job.is_known), reuse(job), actions.panel()]}
+            {move || job.is_known.get().then(|| untrack(parts))}
+        </div>
+    }
+    .into_any()
+}
+
+fn lede(job: Job, actions: Actions) -> AnyView {
+    let told: Memo<Told> = memo(move || {
+        if job.is_stored.get() {
+            tell(
+                &job.address.read().queue,
+                &job.record.read(),
+                job.queue.value.read().as_ref(),
+                job.clock.get(),
+            )
+        } else {
+            absent(
+                job.outline.value.read().is_some(),
+                job.outline.error.get().as_ref(),
+                job.is_known.get(),
+            )
+        }
+    });
+    let subject = memo(move || match &job.address.read().id {
+        _ if job.is_known.get() => isolated(&title(&job.record.read())),
+        id if id.is_empty() => "This job".to_owned(),
+        id => isolated(id),
+    });
+    let (class, verb) = (
+        memo(move || told.read().class.to_owned()),
+        memo(move || told.read().verb.clone()),
+    );
+    let is_old = memo(move || {
+        text_if(
+            job.is_known.get() && job.outline.error.read().is_some(),
+            "Last seen: ",
+        )
+    });
+    let trail = memo(move || {
+        let queue = &job.address.read().queue;
+        markup!("A job of the queue {}", anchor(&pages::queue(queue), queue))
+    });
+    view! {
+        <Title text=title_text(move || format!("{} {} · Wiber", subject.get(), verb.get())) />
+        {block("job-trail", trail)}
+        <div class="lede">
+            <h1>{span("job-old", is_old)}{span("", subject)}" "<b class=class>{verb}</b>{span("", memo(move || told.read().rest.clone()))}</h1>
+            {actions.buttons()}
+            <div class="gloss">{block("", memo(move || told.read().gloss.clone()))}" "{span("", memo(move || told.read().ticking.clone()))}</div>
+        </div>
+    }
+    .into_any()
+}
+
+/// Points to the newer job, if the id was used again.
+fn reuse(job: Job) -> AnyView {
+    let note = memo(move || {
+        let newer = job.outline.read(|outline| outline.newer_serial);
+        let newer = newer.map(|serial| Address {
+            serial: Some(serial),
+            ..job.address.get()
+        });
+        newer
+            .iter()
+            .map(|newer| {
+                markup!(
+                    "This id was used again, and now names {}.",
+                    anchor(&newer.href(), "a newer job")
+                )
+            })
+            .collect()
+    });
+    block("job-note", note)
+}

@@ -1,0 +1,235 @@
+//! The buttons beside a job's headline, and the forms that they open. A form stays open whatever happens to the job.
+
+use leptos::prelude::*;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use wiber_api::role::UserRole;
+use wiber_protocol::job::{JobStatus, Steered, StepKind, StepState};
+
+use super::{copying::Draft, state::Job};
+use crate::{
+    api::ApiError,
+    reactive::{each_name, memo},
+    role::may,
+    ui::{
+        body::is_json,
+        controls::{button, field, focus, text},
+        parts::{Operation, follower, paragraph, text_if},
+    },
+};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Signal,
+    Copy,
+    Cancel,
+}
+
+impl Form {
+    /// The class of the button that opens the form.
+    fn opener(self) -> &'static str {
+        ["opens-signal", "opens-copy", "opens-cancel"][self as usize]
+    }
+}
+
+/// Says what a retry or a cancellation has done. The job may have moved on since the page showed it.
+pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError> {
+    let state = answer.state.map_or("gone", JobStatus::word);
+    match (answer.count, answer.skipped) {
+        (0, 0) => Err(ApiError::new(format!("Nothing changed: the job is {state} now."))),
+        (0, _) => Err(ApiError::new(
+            "Not retried: another job has its unique name. Retry it when that job has ended.".to_owned(),
+        )),
+        _ if action == "cancel" => Ok("Cancelled.".to_owned()),
+        _ => Ok("The job was made due.".to_owned()),
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Actions {
+    job: Job,
+    open: RwSignal<Option<Form>>,
+    operation: Operation,
+}
+
+impl Actions {
+    pub(super) fn new(job: Job) -> Self {
+        Self {
+            job,
+            open: RwSignal::new(None),
+            operation: Operation::default(),
+        }
+    }
+
+    /// A refusal leaves the form open, with what was typed.
+    fn run(self, request: impl Future<Output = Result<String, ApiError>> + 'static) {
+        self.operation.start(async move {
+            let result = request.await;
+            self.job.outline.reload();
+            if result.is_ok() {
+                self.open.try_set(None);
+                focus(".job-answer");
+            }
+            result
+        });
+    }
+
+    fn steer(self, action: &'static str) {
+        let address = self.job.address.get_untracked();
+        self.run(async move { steered(action, &address.post(action, json!({})).await?) });
+    }
+
+    pub(super) fn buttons(self) -> AnyView {
+        let (job, may_operate) = (self.job, may(UserRole::Operate));
+        let state = move || Some(job.record.read().state).filter(|_| job.is_stored.get() && job.may_read);
+        let is_open = move || state().is_some_and(|state| state <= JobStatus::Dead);
+        let retry = move || match state().filter(|_| may_operate) {
+            Some(JobStatus::Dead) => "Retry",
+            Some(JobStatus::Retrying) => "Retry now",
+            Some(JobStatus::Delayed) if job.record.read().due_ms.is_some() => "Run now",
+            _ => "",
+        };
+        let opener = |form: Form, label: Signal<String>| {
+            button(&format!("btn {}", form.opener()), label, move || {
+                self.operation.result.set(None);
+                if self.open.get() != Some(form) {
+                    self.open.set(Some(form));
+                }
+                request_animation_frame(|| focus(".job-form :is(input, textarea, button.word)"));
+            })
+        };
+        let has_data = move || state().is_some() && job.texts.read(|texts| texts.data.is_some());
+        let buttons = vec![
+            button("btn primary", text(move || retry().to_owned()), move || {
+                self.steer("retry");
+            }),
+            opener(Form::Signal, text(move || text_if(is_open(), "Signal…"))),
+            opener(
+                Form::Copy,
+                text(move || text_if(has_data(), "Edit and enqueue again…")),
+            ),
+            opener(
+                Form::Cancel,
+                text(move || text_if(may_operate && is_open(), "Cancel…")),
+            ),
+        ];
+        view! { <div class="actions">{buttons}</div> }.into_any()
+    }
+
+    /// The open form, and the result of the last action.
+    pub(super) fn panel(self) -> AnyView {
+        let keys = memo(move || {
+            self.open
+                .get()
+                .iter()
+                .map(|form| form.opener().to_owned())
+                .collect()
+        });
+        let form = each_name(keys, move |_| {
+            untrack(|| match self.open.get() {
+                Some(Form::Signal) => self.signal_form(),
+                Some(Form::Copy) => self.copy_form(),
+                _ => self.cancel_form(),
+            })
+        });
+        view! { {form}<div class="job-answer" tabindex="-1">{self.operation.note()}</div> }.into_any()
+    }
+
+    fn form(self, label: &'static str, fields: Vec<AnyView>, submit: Box<dyn Fn()>) -> AnyView {
+        let close = move || {
+            if let Some(form) = self.open.get() {
+                focus(&format!(".{}", form.opener()));
+            }
+            self.open.set(None);
+            self.operation.result.set(None);
+        };
+        let submitted = move |event: leptos::ev::SubmitEvent| {
+            event.prevent_default();
+            submit();
+        };
+        let pressed = move |event: leptos::ev::KeyboardEvent| {
+            if event.key() == "Escape" && !event.is_composing() {
+                close();
+            }
+        };
+        view! {
+            <form class="sheet-form job-form" aria-label=label on:submit=submitted on:keydown=pressed>
+                {fields}<button class="btn primary">{label}</button>{button("word", "close", close)}
+            </form>
+        }
+        .into_any()
+    }
+
+    fn cancel_form(self) -> AnyView {
+        let question = memo(move || {
+            let record = self.job.record.read();
+            let has_children = record
+                .steps
+                .iter()
+                .any(|step| step.state == StepState::Open && step.kind == StepKind::Join);
+            let children = text_if(has_children, " and the children that it waits for");
+            format!(
+                "Really cancel this {} job{children}? This cannot be undone.",
+                record.state.word()
+            )
+        });
+        self.form(
+            "Cancel the job",
+            vec![paragraph("", question)],
+            Box::new(move || self.steer("cancel")),
+        )
+    }
+
+    fn signal_form(self) -> AnyView {
+        let mut steps = self.job.record.get().steps.into_iter();
+        let wait = steps.rfind(|step| step.kind == StepKind::Wait && step.state == StepState::Open);
+        let (name, data) = (
+            RwSignal::new(wait.unwrap_or_default().name),
+            RwSignal::new("true".to_owned()),
+        );
+        let hint = memo(move || {
+            let kind = if is_json(&data.read()) { "JSON" } else { "text" };
+            format!("The data is sent as {kind}. A signal that comes before its wait is kept.")
+        });
+        let send = move || {
+            let (address, name, data) = (self.job.address.get(), name.get(), data.get());
+            self.run(async move {
+                if name.is_empty() {
+                    return Err(ApiError::new(
+                        "Give the name of the signal, as in the handler’s wait.".to_owned(),
+                    ));
+                }
+                let kind = if is_json(&data) {
+                    "application/json"
+                } else {
+                    "text/plain"
+                };
+                let body = json!({ "name": name, "text": data, "content_type": kind });
+                address.post::<IgnoredAny>("signal", body).await?;
+                Ok("The job has the signal.".to_owned())
+            });
+        };
+        let fields = vec![
+            field("signal", "the name of the wait", name),
+            field("data", "JSON or text", data),
+            paragraph("small q", hint),
+        ];
+        self.form("Send the signal", fields, Box::new(send))
+    }
+
+    fn copy_form(self) -> AnyView {
+        let (draft, follow) = (Draft::new(self.job), follower());
+        let send = move || {
+            let (sending, follow) = (draft.send(), follow.clone());
+            self.run(async move {
+                let copy = sending.await?;
+                // The user may have gone to another page meanwhile.
+                if !self.open.is_disposed() {
+                    follow(&copy.href());
+                }
+                Ok("Enqueued.".to_owned())
+            });
+        };
+        self.form("Enqueue as a new job", draft.fields(), Box::new(send))
+    }
+}

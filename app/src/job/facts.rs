@@ -1,0 +1,78 @@
+//! The line of a job's short facts, with the links to its parent and into the log.
+
+use leptos::prelude::*;
+use wiber_api::words::grouped;
+
+use super::state::Job;
+use crate::{
+    job_table::state_class,
+    markup::{Markup, markup},
+    pages,
+    reactive::memo,
+    ui::{
+        parts::block,
+        sheet::{anchor, bdi},
+    },
+};
+
+const FACTS: usize = 10;
+
+fn values(job: Job) -> [(&'static str, Option<Markup>); FACTS] {
+    let (record, address, clock) = (job.record.read(), job.address.read(), job.clock.get());
+    let code = |text: &String| markup!("<code>{}</code>", bdi(text));
+    let sought = |text: &String| markup!("<code>{}</code>", anchor(&pages::search(text), text));
+    let moment = |ms| Markup::of(&clock.moment(ms));
+    let parent = record.parent.as_ref().map(|of| {
+        let name = if of.id.is_empty() { "a job" } else { &of.id };
+        markup!(
+            "{} in {}",
+            anchor(&pages::job(&of.queue, &of.id, Some(of.serial)), name),
+            bdi(&of.queue)
+        )
+    });
+    let message = record.offset.map(|offset| {
+        anchor(
+            &pages::message(&address.queue, offset),
+            &format!("the way of message {}", grouped(offset)),
+        )
+    });
+    [
+        (
+            "state",
+            Some(markup!(
+                r#"<b class="{}">{}</b>"#,
+                state_class(record.state),
+                record.state.word()
+            )),
+        ),
+        ("id", Some(&record.id).filter(|id| !id.is_empty()).map(code)),
+        ("key", record.key.as_ref().map(sought)),
+        ("unique name", record.unique.as_ref().map(sought)),
+        (
+            "priority",
+            record
+                .priority
+                .map(|priority| markup!("{:+}", i32::from(priority))),
+        ),
+        ("parent", parent),
+        ("enqueued", record.enqueued_ms.map(moment)),
+        ("by", record.user.as_deref().map(bdi)),
+        ("ended", record.ended_ms.map(moment)),
+        ("in the log", message),
+    ]
+}
+
+pub(super) fn facts(job: Job) -> AnyView {
+    let all = memo(move || values(job));
+    let facts = (0..FACTS).map(|at| {
+        let fact = memo(move || {
+            let (name, value) = &all.read()[at];
+            value
+                .iter()
+                .map(|value| markup!("<dt>{name}</dt><dd>{value}</dd>"; name, value))
+                .collect()
+        });
+        block("", fact)
+    });
+    view! { <dl class="job-facts">{facts.collect::<Vec<_>>()}</dl> }.into_any()
+}

@@ -1,0 +1,344 @@
+//! Says in one sentence what has become of a job or what it waits for, and explains that below.
+
+use wiber_api::{
+    bidi::isolated,
+    board::cause_line,
+    words::{counted, grouped},
+};
+use wiber_protocol::{
+    job::{Attempt, AttemptOutcome, JobRecord, JobStatus, StepState},
+    jobs::Queue,
+};
+
+use crate::{
+    api::ApiError,
+    job_table::{host, state_class},
+    markup::{Markup, markup},
+    pages,
+    ui::{
+        clock::{Clock, length},
+        parts::text_if,
+        sheet::{anchor, bdi},
+    },
+};
+
+/// The headline has this many characters of an error.
+const CAUSE_CHARS: usize = 90;
+
+/// The headline is the job's title, `verb` and `rest`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Told {
+    pub class: &'static str,
+    pub verb: String,
+    pub rest: String,
+    pub gloss: Markup,
+    /// The end of the gloss. It changes with the time, so it has no links.
+    pub ticking: String,
+}
+
+fn told(verb: &str, rest: impl Into<String>, gloss: Markup) -> Told {
+    Told {
+        verb: verb.to_owned(),
+        rest: rest.into(),
+        gloss,
+        ..Told::default()
+    }
+}
+
+impl Told {
+    fn and(self, ticking: Option<String>) -> Self {
+        Self {
+            ticking: ticking.unwrap_or_default(),
+            ..self
+        }
+    }
+}
+
+/// The headline while the newest answer has no job.
+pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool) -> Told {
+    let kept =
+        markup!("An ended job stays for its queue’s <code>keep_done</code>, or as long as its result.");
+    match error.map(|error| error.status) {
+        Some(Some(403)) => told(
+            "cannot be shown",
+            "",
+            markup!("The role look cannot ask for an id, but can open a job from its queue."),
+        ),
+        Some(Some(400..403 | 404..500)) => told("cannot be shown", "", Markup::default()),
+        Some(_) => told(
+            "cannot be read",
+            " at the moment",
+            markup!("The page keeps trying."),
+        ),
+        None if !has_answer => told("is being looked up", "", markup!("Asking the cluster.")),
+        None if was_seen => told(
+            "has gone",
+            " from the cluster",
+            markup!("{kept} Below is what this page saw last."; kept),
+        ),
+        None => told(
+            "is not stored",
+            "",
+            markup!("It has gone, or was never enqueued here. {kept}"; kept),
+        ),
+    }
+}
+
+pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Told {
+    let (last, ended) = (
+        job.attempts.last(),
+        job.ended_ms.map(|ms| format!("It ended {}.", clock.ago(ms))),
+    );
+    let most = job
+        .max_deliveries
+        .or(queue.map(|queue| queue.settings.max_deliveries));
+    let ran = |verb: &str| -> Markup {
+        let of = most
+            .map(|most| format!(" of {}", grouped(most)))
+            .unwrap_or_default();
+        last.iter()
+            .map(
+                |last| markup!("Attempt {}{of} {verb} on {}.", grouped(last.attempt), worker(last); of, verb),
+            )
+            .collect()
+    };
+    let mut all = match job.state {
+        JobStatus::Delayed => delayed(job, queue, clock),
+        JobStatus::Running => {
+            let place = last.map(|last| format!(" on {}", isolated(host(last))));
+            told("runs", place.unwrap_or_default(), ran("runs"))
+                .and(last.map(|last| format!("It started {}.", clock.ago(last.started_ms))))
+        }
+        JobStatus::Retrying => retrying(job, &ran("ran"), clock),
+        JobStatus::Sleeping => sleeping(job, clock),
+        JobStatus::Dead => {
+            let kept = text_if(
+                job.steps.iter().any(|step| step.state == StepState::Done),
+                ", and keeps its finished steps",
+            );
+            told(
+                "is dead",
+                because(job),
+                markup!("{} The job runs again only if somebody retries it{kept}.", ran("ran"); kept),
+            )
+            .and(ended)
+        }
+        JobStatus::Done => {
+            let took = job
+                .enqueued_ms
+                .zip(job.ended_ms)
+                .map(|(from, to)| format!(" after {}", length(to - from)));
+            told("is done", took.unwrap_or_default(), ran("succeeded")).and(ended)
+        }
+        JobStatus::Cancelled => cancelled(queue_name, job).and(ended),
+        JobStatus::Lost => {
+            let gloss =
+                markup!("A limit of its topic, its time to live or the cluster’s retention has deleted it.");
+            told("was lost", " before its end", gloss).and(ended)
+        }
+        _ => waiting(job, queue).and(
+            job.enqueued_ms
+                .map(|ms| format!("It was enqueued {}.", clock.ago(ms))),
+        ),
+    };
+    all.class = match all.verb.as_str() {
+        "cannot start" => "alarm",
+        "was put off" => "q",
+        _ => state_class(job.state),
+    };
+    all
+}
+
+/// Returns an attempt's worker with its host and version.
+pub(super) fn worker(attempt: &Attempt) -> Markup {
+    if attempt.worker == "pull" {
+        return markup!("an unnamed worker");
+    }
+    let host = attempt
+        .worker_host
+        .iter()
+        .filter(|host| !attempt.worker.starts_with(*host));
+    let host = host.map(|host| markup!(" at {}", bdi(host)));
+    let version = attempt
+        .worker_version
+        .iter()
+        .map(|version| markup!(", version {}", bdi(version)));
+    [anchor(&pages::worker(&attempt.worker), &attempt.worker)]
+        .into_iter()
+        .chain(host)
+        .chain(version)
+        .collect()
+}
+
+/// Returns the cause of the last attempt's end, with a colon before it. An earlier attempt's error is never blamed.
+fn because(job: &JobRecord) -> String {
+    let last = job.attempts.last();
+    let (error, kind) = last.map_or((&job.error, &job.error_kind), |last| {
+        (&last.error, &last.error_kind)
+    });
+    let cause = match (last.and_then(|last| last.outcome), error) {
+        (Some(AttemptOutcome::TimedOut), _) => "its worker did not answer in time".to_owned(),
+        (Some(AttemptOutcome::WorkerLost), _) => "its worker crashed or lost its connection".to_owned(),
+        (Some(AttemptOutcome::OtherChildren), _) => {
+            "it listed other children than in an earlier run".to_owned()
+        }
+        (_, Some(error)) => cause_line(error, kind.as_deref()),
+        (Some(AttemptOutcome::Rejected), None) => "its worker rejected it".to_owned(),
+        _ => String::new(),
+    };
+    let start: String = cause.chars().take(CAUSE_CHARS).collect();
+    text_if(
+        !start.is_empty(),
+        format!(
+            ": {}{}",
+            isolated(&start),
+            text_if(start.len() < cause.len(), "…")
+        ),
+    )
+}
+
+/// Returns the node's words for what holds back the job itself, such as "cannot start, because its queue is paused".
+fn hindrance(job: &JobRecord) -> Option<&str> {
+    job.held_up.as_deref()?.strip_prefix("the job ")
+}
+
+/// Turns the node's words into a headline.
+fn hindered(job: &JobRecord, gloss: Markup) -> Told {
+    let words = hindrance(job).unwrap_or("waits for a free worker");
+    let verb = ["cannot start", "waits"]
+        .into_iter()
+        .find(|verb| words.starts_with(verb))
+        .unwrap_or(words);
+    told(verb, &words[verb.len()..], gloss)
+}
+
+fn waiting(job: &JobRecord, queue: Option<&Queue>) -> Told {
+    let load = queue.map(|queue| {
+        let (running, waiting) = (
+            counted(queue.counts.running, "running job", "running jobs"),
+            counted(queue.counts.waiting, "waiting job", "waiting jobs"),
+        );
+        markup!("Its queue has {}, {running} and {waiting}.", counted(queue.workers, "worker", "workers"); running, waiting)
+    });
+    let key = job
+        .key
+        .as_ref()
+        .filter(|_| hindrance(job).is_some_and(|words| words.contains("its key")));
+    let key = key.map(|key| markup!("See {}.", anchor(&pages::search(key), "the jobs with this key")));
+    hindered(job, key.or(load).unwrap_or_default())
+}
+
+fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Told {
+    let Some(due_ms) = job.due_ms else {
+        let other = match &job.unique {
+            Some(name) => markup!(
+                "The other job with the name {}",
+                anchor(&pages::search(name), name)
+            ),
+            None => markup!("The other job"),
+        };
+        return told(
+            "waits",
+            " for the job that has its unique name",
+            markup!("{other} has started, and must end first."; other),
+        );
+    };
+    let gloss = match queue {
+        Some(queue) if queue.settings.paused => "Its queue is paused, which will hold it back then.",
+        Some(queue) if queue.workers == 0 => "Its queue has no worker at the moment.",
+        _ => "It was enqueued with a delay.",
+    };
+    told(
+        "is delayed",
+        format!(" until {}", clock.moment(due_ms)),
+        Markup::of(&gloss),
+    )
+    .and(Some(format!("It is due {}.", clock.until(due_ms))))
+}
+
+fn retrying(job: &JobRecord, ran: &Markup, clock: Clock) -> Told {
+    let is_deferred = job.attempts.last().and_then(|last| last.outcome) == Some(AttemptOutcome::Deferred);
+    let next = job
+        .due_ms
+        .map(|ms| format!("Its next attempt is due {}.", clock.until(ms)));
+    match hindrance(job) {
+        Some("waits for its next attempt") if is_deferred => told(
+            "was put off",
+            " by its worker",
+            markup!("{ran} It does not count."; ran),
+        ),
+        Some("waits for its next attempt") => told("waits to retry", because(job), ran.clone()),
+        _ if is_deferred => hindered(job, markup!("{ran} That worker put the job off."; ran)),
+        _ => hindered(
+            job,
+            markup!("{ran} It failed{}.", because(job).trim_end_matches('.'); ran),
+        ),
+    }
+    .and(next)
+}
+
+fn sleeping(job: &JobRecord, clock: Clock) -> Told {
+    let step = job.sleeps_in.clone().unwrap_or_default();
+    let asleep = format!(
+        "It fell asleep {}, and holds no worker.",
+        clock.ago(
+            job.attempts
+                .last()
+                .and_then(|last| last.ended_ms)
+                .unwrap_or(step.started_ms)
+        )
+    );
+    let Some(children) = step.children else {
+        let end = job.due_ms.map_or("has no timeout".to_owned(), |ms| {
+            format!("times out {}", clock.until(ms))
+        });
+        // The role `look` gets neither the id nor the name of the signal.
+        let (verb, name) = if job.id.is_empty() {
+            ("waits for a signal", String::new())
+        } else {
+            ("waits for the signal", format!(" “{}”", isolated(&step.name)))
+        };
+        return told(verb, name, Markup::default()).and(Some(format!("{asleep} The wait {end}.")));
+    };
+    let dead = text_if(
+        children.dead > 0,
+        format!("{} dead. ", counted(children.dead, "child is", "children are")),
+    );
+    let held: Markup = job
+        .held_up
+        .iter()
+        .map(|words| markup!("It is held up: {}.", isolated(words)))
+        .collect();
+    let rest = match children.total {
+        1 => " for its child".to_owned(),
+        total if total == children.open => format!(" for its {} children", grouped(total)),
+        total => format!(
+            " for {} of its {} children",
+            grouped(children.open),
+            grouped(total)
+        ),
+    };
+    told("waits", rest, markup!("{dead}{held}"; dead, held)).and(Some(asleep))
+}
+
+fn cancelled(queue: &str, job: &JobRecord) -> Told {
+    if let Some(id) = &job.successor {
+        let gloss = markup!(
+            "Its successor {} has taken its unique name.",
+            anchor(&pages::job(queue, id, None), id)
+        );
+        return told("was replaced", " by a newer job", gloss);
+    }
+    let rest = match job.attempts.last().map(|last| (last.outcome, last.attempt)) {
+        None => " before it started".to_owned(),
+        Some((None | Some(AttemptOutcome::Stopped), _)) => " while it ran".to_owned(),
+        Some((Some(AttemptOutcome::Slept), _)) => " after it fell asleep".to_owned(),
+        Some((_, count)) => format!(" after {}", counted(count, "attempt", "attempts")),
+    };
+    let parent = text_if(job.parent.is_some(), ", or its parent has ended");
+    told(
+        "was cancelled",
+        rest,
+        markup!("A person or a program has cancelled or deleted it{parent}."; parent),
+    )
+}

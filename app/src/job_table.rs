@@ -1,0 +1,206 @@
+//! The table of jobs that a queue's tabs, the search and a job's children share.
+
+use leptos::prelude::*;
+use wiber_api::{board::cause_line, words::grouped};
+use wiber_protocol::job::{Attempt, JobRecord, JobStatus, StepKind};
+
+use crate::{
+    live::use_live,
+    markup::{Markup, markup},
+    pages,
+    reactive::memo,
+    ui::{
+        clock::{Clock, length},
+        parts::text_if,
+        sheet::{Columns, anchor, bdi, sheet},
+    },
+};
+
+/// A longer table is worded only when its jobs change, because each tick would wake all its cells.
+const TICKING_ROWS: usize = 30;
+const COLUMNS: Columns = &[
+    ("job-name", "job"),
+    ("job-queue", "queue"),
+    ("job-state", "state"),
+    ("m job-key", "key"),
+    ("job-text", "details"),
+    ("num", "attempt"),
+    ("nw job-when", "when"),
+    ("acts", "actions"),
+];
+
+/// One row.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Listed {
+    pub queue: String,
+    pub job: JobRecord,
+    /// A further line of its details.
+    pub remark: Markup,
+    /// The content of the last cell.
+    pub more: Markup,
+}
+
+impl Listed {
+    pub(crate) fn new(queue: impl Into<String>, job: JobRecord) -> Self {
+        Self {
+            queue: queue.into(),
+            job,
+            ..Self::default()
+        }
+    }
+
+    fn key(&self, place: usize) -> String {
+        (self.job.serial).map_or_else(|| place.to_string(), |serial| format!("{} {serial}", self.queue))
+    }
+
+    fn cells(&self, clock: Clock) -> Vec<Markup> {
+        let job = &self.job;
+        let id = text_if(job.name.is_some(), &job.id);
+        let (name, queue) = if job.serial.is_some() || !job.id.is_empty() {
+            let link = anchor(&pages::job(&self.queue, &job.id, job.serial), &title(job));
+            (
+                markup!("{link}<small>{}</small>", bdi(&id); link),
+                anchor(&pages::queue(&self.queue), &self.queue),
+            )
+        } else {
+            (
+                markup!("<em>its record has gone, or is hidden</em>"),
+                Markup::default(),
+            )
+        };
+        let data = job
+            .text
+            .iter()
+            .map(|text| markup!("<div class=job-body>{}</div>", bdi(text)));
+        let result = job
+            .result
+            .iter()
+            .map(|text| markup!("<div class=job-body><em>result</em> {}</div>", bdi(text)));
+        let error = job
+            .error
+            .iter()
+            .map(|error| markup!("<p>{}</p>", bdi(&cause_line(error, job.error_kind.as_deref()))));
+        vec![
+            name,
+            queue,
+            markup!(
+                r#"<b class="{}">{}</b> {}"#,
+                state_class(job.state),
+                job.state.word(),
+                circumstance(job)
+            ),
+            job.key.iter().map(|key| bdi(key)).collect(),
+            data.chain(result)
+                .chain(error)
+                .chain([self.remark.clone()])
+                .collect(),
+            job.attempts
+                .last()
+                .iter()
+                .map(|last| grouped(last.attempt))
+                .collect(),
+            when(job, clock).iter().collect(),
+            self.more.clone(),
+        ]
+    }
+}
+
+/// Returns what to call a job. The role `look` gets no id.
+pub(crate) fn title(job: &JobRecord) -> String {
+    match (&job.name, job.offset) {
+        (Some(name), _) => name.clone(),
+        _ if !job.id.is_empty() => job.id.clone(),
+        (_, Some(offset)) => format!("job {}", grouped(offset)),
+        _ => "a job".to_owned(),
+    }
+}
+
+pub(crate) fn state_class(state: JobStatus) -> &'static str {
+    match state {
+        JobStatus::Retrying | JobStatus::Dead | JobStatus::Lost => "alarm",
+        JobStatus::Done => "committed",
+        JobStatus::Running => "follower",
+        JobStatus::Sleeping => "asleep",
+        _ => "q",
+    }
+}
+
+/// Returns the machine of an attempt, or else its worker.
+pub(crate) fn host(attempt: &Attempt) -> &str {
+    match &attempt.worker_host {
+        Some(host) => host,
+        None if attempt.worker == "pull" => "an unnamed worker",
+        None => &attempt.worker,
+    }
+}
+
+/// Returns the words that follow a job's state.
+fn circumstance(job: &JobRecord) -> Markup {
+    match (job.state, job.attempts.last(), &job.sleeps_in) {
+        (JobStatus::Running, Some(last), _) => markup!("on {}", bdi(host(last))),
+        (JobStatus::Sleeping, _, Some(step)) if step.kind == StepKind::Join => {
+            markup!("until its children end")
+        }
+        (JobStatus::Sleeping, ..) if job.id.is_empty() => markup!("until a signal"),
+        (JobStatus::Sleeping, _, Some(step)) => markup!("until “{}”", bdi(&step.name)),
+        (JobStatus::Delayed, ..) if job.due_ms.is_none() => markup!("by its unique name"),
+        (JobStatus::Cancelled, ..) if job.successor.is_some() => markup!("and replaced"),
+        (JobStatus::Done, ..) if let Some((from, to)) = job.enqueued_ms.zip(job.ended_ms) => {
+            markup!("after {}", length(to - from))
+        }
+        _ => Markup::default(),
+    }
+}
+
+fn when(job: &JobRecord, clock: Clock) -> Option<String> {
+    Some(match (job.state, job.ended_ms, job.due_ms, job.attempts.last()) {
+        (_, Some(ended_ms), ..) => format!("ended {}", clock.moment(ended_ms)),
+        (JobStatus::Running, .., Some(last)) => format!("started {}", clock.ago(last.started_ms)),
+        (JobStatus::Sleeping, _, Some(due_ms), _) => format!("times out {}", clock.until(due_ms)),
+        (_, _, Some(due_ms), _) => format!("due {}", clock.until(due_ms)),
+        _ => format!("enqueued {}", clock.moment(job.enqueued_ms?)),
+    })
+}
+
+/// Shows `nothing` if there are no jobs. `act` gets the verb of a pressed action, and its row.
+pub(crate) fn table(
+    jobs: Memo<Vec<Listed>>,
+    shows_queue: bool,
+    nothing: Memo<String>,
+    act: Option<Callback<(String, Listed)>>,
+) -> AnyView {
+    let live = use_live();
+    let rows = memo(move || {
+        let (jobs, offset_min) = (jobs.read(), live.utc_offset_min());
+        let clock = if jobs.len() <= TICKING_ROWS {
+            Clock::of(live)
+        } else {
+            Clock {
+                offset_min,
+                ..untrack(|| Clock::of(live))
+            }
+        };
+        jobs.iter()
+            .enumerate()
+            .map(|(at, job)| (job.key(at), job.cells(clock)))
+            .collect()
+    });
+    let act = act.map(|act| {
+        Callback::new(move |(verb, key): (String, String)| {
+            let mut jobs = jobs.get_untracked().into_iter().enumerate();
+            if let Some((_, job)) = jobs.find(|(at, job)| job.key(*at) == key) {
+                act.run((verb, job));
+            }
+        })
+    });
+    let class = memo(move || {
+        let jobs = jobs.read();
+        format!(
+            "job-table{}{}{}",
+            text_if(!shows_queue, " no-queue"),
+            text_if(jobs.iter().all(|of| of.job.key.is_none()), " no-key"),
+            text_if(jobs.iter().all(|of| of.more.as_str().is_empty()), " no-acts"),
+        )
+    });
+    view! { <div class=class>{sheet(COLUMNS, rows, nothing, act)}</div> }.into_any()
+}

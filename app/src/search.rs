@@ -1,0 +1,263 @@
+//! The search for jobs in all queues: its field, and the page `/jobs?find=`.
+//!
+//! The gateway searches in steps. The page asks for the next step by itself, until it has a screenful or the user stops it.
+
+mod findings;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_location;
+use wiber_api::{role::UserRole, search::JobSearch, words::encoded};
+
+use self::findings::{add, gaps, headline, inside_note, reach, rows, weight};
+use crate::{
+    api::ApiError,
+    job_table::table,
+    live::use_live,
+    markup::markup,
+    pages,
+    prefix::prefixed,
+    reactive::{each_name, memo},
+    rest::{self, Loaded, Refresh},
+    role::may,
+    ui::{
+        clock::Clock,
+        controls::{button, focus, text},
+        parts::{block, follower, paragraph, parameter, section, span, text_if},
+        title_text,
+    },
+};
+
+/// The search rests each time that it has found this many further jobs.
+const PAGE_JOBS: usize = 50;
+/// At this many jobs, the page asks for a more exact text.
+const MAX_JOBS: usize = 200;
+
+#[component]
+pub fn SearchField() -> impl IntoView {
+    field(memo(String::new), None)
+}
+
+/// `repeats` counts how often the user has asked for the `sought` text again.
+fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
+    let (input, follow) = (NodeRef::<leptos::html::Input>::new(), follower());
+    // The element keeps the text, so that hydration does not wipe what was typed before it.
+    Effect::watch(
+        move || sought.get(),
+        move |text, _, _| input.get_untracked().map(|input| input.set_value(text)),
+        false,
+    );
+    let submit = move |event: leptos::ev::SubmitEvent| {
+        event.prevent_default();
+        let typed = input.get().map(|input| input.value()).unwrap_or_default();
+        match repeats.filter(|_| typed.trim() == sought.get()) {
+            Some(repeats) => *repeats.write() += 1,
+            None => follow(&pages::search(typed.trim())),
+        }
+    };
+    let hint = if may(UserRole::Publish) {
+        "id, key, name, or any text in it"
+    } else {
+        "the whole name of a job"
+    };
+    view! {
+        <form class="job-search" role="search" aria-label="All queues" action=prefixed("/jobs") on:submit=submit>
+            <label>
+                <span>"Find a job"</span>
+                <input type="search" name="find" placeholder=hint autocomplete="off" spellcheck="false" value=sought.get_untracked() node_ref=input />
+            </label>
+            <button class="btn">"Search"</button>
+        </form>
+    }
+    .into_any()
+}
+
+#[derive(Clone, Copy)]
+struct Search {
+    first: Loaded<JobSearch>,
+    /// All steps so far.
+    found: Memo<Option<JobSearch>>,
+    /// The search goes on while it has fewer jobs than this.
+    wanted: RwSignal<usize>,
+    error: RwSignal<Option<ApiError>>,
+}
+
+impl Search {
+    fn begin(sought: &str) -> Self {
+        let path = format!(
+            "/api/jobs?limit={PAGE_JOBS}{}",
+            text_if(!sought.is_empty(), format!("&find={}", encoded(sought)))
+        );
+        let (path, later, is_asking) = (StoredValue::new(path), RwSignal::new(None), RwSignal::new(false));
+        let first = rest::load(Refresh::Never, move || path.get_value());
+        let search = Self {
+            first,
+            found: memo(move || later.get().or_else(|| first.value.get())),
+            wanted: RwSignal::new(PAGE_JOBS),
+            error: RwSignal::new(None),
+        };
+        Effect::new(move |_| {
+            let Some(found) = search
+                .found
+                .get()
+                .filter(|_| search.goes_on() && !is_asking.get())
+            else {
+                return;
+            };
+            let path = format!(
+                "{}&next={}",
+                path.get_value(),
+                encoded(found.next.as_deref().unwrap_or_default())
+            );
+            is_asking.set(true);
+            leptos::task::spawn_local(async move {
+                // The page may be gone by then.
+                match rest::get(&path).await {
+                    Ok(step) => drop(later.try_set(Some(add(found, step)))),
+                    Err(error) => drop(search.error.try_set(Some(error))),
+                }
+                is_asking.try_set(false);
+            });
+        });
+        search
+    }
+
+    /// Returns how much was found so far, if there are more jobs to look at.
+    fn unfinished(self) -> Option<usize> {
+        self.found
+            .read()
+            .as_ref()
+            .filter(|found| found.next.is_some())
+            .map(weight)
+    }
+
+    fn goes_on(self) -> bool {
+        self.error.read().is_none() && self.unfinished().is_some_and(|count| count < self.wanted.get())
+    }
+
+    /// One button stops, continues and repeats the search, so that it keeps the focus.
+    fn control(self, repeats: RwSignal<u32>) -> AnyView {
+        let has_expired = move || self.error.get().is_some_and(|error| error.status == Some(410));
+        let resumable = move || {
+            self.unfinished()
+                .filter(|count| *count < MAX_JOBS && !has_expired())
+        };
+        let label = move || match resumable() {
+            _ if self.goes_on() => "Stop",
+            Some(_) => "Search further",
+            None => "Search again",
+        };
+        button("btn", text(move || label().to_owned()), move || {
+            match resumable() {
+                _ if self.goes_on() => self.wanted.set(0),
+                Some(count) => {
+                    self.error.set(None);
+                    self.wanted.set(count + PAGE_JOBS);
+                }
+                None => {
+                    focus(".job-search input");
+                    *repeats.write() += 1;
+                }
+            }
+        })
+    }
+}
+
+fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
+    let (search, live) = (Search::begin(&sought), use_live());
+    let Search { found, first, .. } = search;
+    let title = memo(move || match first.error.get() {
+        Some(_) => "The search has failed".to_owned(),
+        None => headline(&sought, found.read().as_ref()),
+    });
+    let gloss = memo(move || {
+        let state = match search.unfinished() {
+            _ if search.goes_on() => " The search goes on.",
+            Some(MAX_JOBS..) => " The page lists no more jobs: search for a more exact text.",
+            Some(_) => " Older jobs are not searched yet.",
+            None => "",
+        };
+        found
+            .read()
+            .as_ref()
+            .map(|found| reach(found, Clock::of(live)) + state)
+            .unwrap_or_default()
+    });
+    let bar = memo(move || {
+        let found = found.read();
+        let open = found.iter().filter(|found| found.next.is_some());
+        open.map(|of| {
+            markup!(
+                r#"<progress aria-label="searched" max="{}" value="{}"></progress>"#,
+                of.stored,
+                of.looked
+            )
+        })
+        .collect()
+    });
+    let error = memo(move || {
+        first
+            .error
+            .get()
+            .or(search.error.get())
+            .map(|error| error.detail)
+            .unwrap_or_default()
+    });
+    let may_read = may(UserRole::Publish);
+    let nothing = memo(move || {
+        match &*found.read() {
+        Some(found) if found.next.is_none() && may_read => "A job is found only while it is stored. A done job stays for its queue’s keep_done, by default an hour.",
+        Some(found) if found.next.is_none() => "The role look finds a job only by its whole name.",
+        _ => "Nothing so far.",
+    }.to_owned()
+    });
+    let listed = move |inside| {
+        memo(move || {
+            found
+                .read()
+                .iter()
+                .flat_map(|found| rows(found, inside))
+                .collect()
+        })
+    };
+    let note: Memo<String> = memo(move || found.read().iter().map(inside_note).collect());
+    let inside = section(
+        "",
+        "Inside longer numbers",
+        span("", note),
+        vec![table(listed(true), true, memo(String::new), None)],
+    );
+    let below = vec![
+        block("job-reach", bar),
+        block("job-note", memo(move || found.read().iter().map(gaps).collect())),
+        table(listed(false), true, nothing, None),
+    ];
+    view! {
+        <Title text=title_text(move || format!("{} · Wiber", title.get())) />
+        <div class="lede">
+            <h1 aria-live="polite">{title}</h1>
+            <div class="actions">{search.control(repeats)}</div>
+            {paragraph("gloss", gloss)}
+        </div>
+        <div class="stale-figures" role="status">{paragraph("alarm", error)}</div>
+        <section aria-label="Jobs">{below}</section>
+        <div hidden=move || note.read().is_empty()>{inside}</div>
+    }
+    .into_any()
+}
+
+#[component]
+pub fn SearchPage() -> impl IntoView {
+    let (location, repeats) = (use_location(), RwSignal::new(0));
+    // The URL changes before the next page replaces this one.
+    let sought = Memo::new(move |old: Option<&String>| match old {
+        Some(old) if pages::segments(&location.pathname.read()) != ["jobs"] => old.clone(),
+        _ => parameter(&location.search.read(), "find").trim().to_owned(),
+    });
+    let key = memo(move || vec![format!("{} {}", repeats.get(), sought.get())]);
+    let parts = vec![
+        field(sought, Some(repeats)),
+        each_name(key, move |_| untrack(|| results(sought.get(), repeats))),
+    ];
+    view! { <div class="search-page">{parts}</div> }
+}

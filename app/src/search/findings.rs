@@ -1,0 +1,212 @@
+//! Gathers the steps of a search, and says what it has found and how far it has looked.
+
+use wiber_api::{
+    bidi::isolated,
+    search::{FoundJob, JobSearch},
+    words::{counted, grouped},
+};
+
+use crate::{
+    job_table::Listed,
+    markup::{Markup, markup},
+    pages,
+    ui::{
+        clock::Clock,
+        parts::text_if,
+        sheet::{anchor, bdi},
+    },
+};
+
+const LISTED_INSIDE: usize = 50;
+
+/// Returns the figures of `step` with the jobs of both. A job that has moved during the search is listed once.
+pub(super) fn add(mut all: JobSearch, step: JobSearch) -> JobSearch {
+    let new = step
+        .exact
+        .into_iter()
+        .map(|job| (true, job))
+        .chain(step.jobs.into_iter().map(|job| (false, job)));
+    for (is_exact, found) in new {
+        if !jobs(&all).any(|known| known.queue == found.queue && known.job.serial == found.job.serial) {
+            if is_exact { &mut all.exact } else { &mut all.jobs }.push(found);
+        }
+    }
+    JobSearch {
+        exact: all.exact,
+        jobs: all.jobs,
+        ..step
+    }
+}
+
+fn jobs(found: &JobSearch) -> impl Iterator<Item = &FoundJob> {
+    found.exact.iter().chain(&found.jobs)
+}
+
+/// Returns whether a number was found only inside a longer one. Among a million jobs, hundreds of those would bury order 4711.
+fn is_inside(found: &FoundJob) -> bool {
+    found.matched.as_ref().is_some_and(|hit| {
+        let is_digit = |letter: char| letter.is_ascii_digit();
+        (hit.text.starts_with(is_digit) && hit.before.ends_with(is_digit))
+            || (hit.text.ends_with(is_digit) && hit.after.starts_with(is_digit))
+    })
+}
+
+/// Counts the plain matches, and those inside longer numbers.
+fn counts(found: &JobSearch) -> (usize, usize) {
+    let inside = jobs(found).filter(|job| is_inside(job)).count();
+    (jobs(found).count() - inside, inside)
+}
+
+/// Returns how much the search has found. Matches inside longer numbers weigh little, so that it goes on past them.
+pub(super) fn weight(found: &JobSearch) -> usize {
+    let (plain, inside) = counts(found);
+    plain + inside / 40
+}
+
+/// Introduces the table of the matches inside longer numbers.
+pub(super) fn inside_note(found: &JobSearch) -> String {
+    let (_, inside) = counts(found);
+    let cut = text_if(
+        inside > LISTED_INSIDE,
+        format!(" These are the newest {LISTED_INSIDE}."),
+    );
+    text_if(
+        inside > 0,
+        format!(
+            "{} it with further digits.{cut}",
+            counted(inside as u64, "job has", "jobs have")
+        ),
+    )
+}
+
+pub(super) fn headline(sought: &str, found: Option<&JobSearch>) -> String {
+    let quoted = format!("“{}”", isolated(sought));
+    match found {
+        _ if sought.is_empty() => "The newest jobs of all queues".to_owned(),
+        None => format!("Searching for {quoted}"),
+        Some(found) => {
+            let so_far = text_if(found.next.is_some() || found.unsearched_count > 0, " so far");
+            match counts(found) {
+                (0, 1..) => format!("Only longer numbers match {quoted}{so_far}"),
+                (0, 0) => format!("No job matches {quoted}{so_far}"),
+                (count, _) => format!(
+                    "{} {quoted}{so_far}",
+                    counted(count as u64, "job matches", "jobs match")
+                ),
+            }
+        }
+    }
+}
+
+pub(super) fn reach(found: &JobSearch, clock: Clock) -> String {
+    let queues = counted(
+        found.queues.saturating_sub(found.unsearched_count),
+        "queue",
+        "queues",
+    );
+    if found.next.is_none() {
+        return format!(
+            "Looked at every stored job of {queues}, {} in all, newest first.",
+            grouped(found.looked)
+        );
+    }
+    let back = found
+        .back_to_ms
+        .map(|ms| format!(", back to {}", clock.moment(ms)));
+    let stored = counted(found.stored.max(found.looked), "job", "jobs");
+    format!(
+        "Looked at the newest {} of {stored} in {queues}{}.",
+        grouped(found.looked),
+        back.unwrap_or_default()
+    )
+}
+
+/// Names the queues that could not be searched.
+pub(super) fn gaps(found: &JobSearch) -> Markup {
+    let count = (found.unsearched_count > 0).then(|| {
+        markup!(
+            "<p class=alarm>{} could not be searched.</p>",
+            counted(found.unsearched_count, "queue", "queues")
+        )
+    });
+    let causes = found
+        .unsearched
+        .chunk_by(|one, other| one.reason == other.reason)
+        .map(|same| {
+            let links = same.iter().enumerate().map(|(at, of)| {
+                markup!(
+                    "{}{}",
+                    text_if(at > 0, ", "),
+                    anchor(&pages::queue(&of.queue), &of.queue)
+                )
+            });
+            markup!("<p>{}: {}</p>", links.collect::<Markup>(), bdi(&same[0].reason))
+        });
+    count.into_iter().chain(causes).collect()
+}
+
+/// Returns the plain matches, or those `inside` longer numbers.
+pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<Listed> {
+    let chosen = jobs(found).enumerate().filter(|(_, of)| is_inside(of) == inside);
+    let rows = chosen.map(|(at, of)| {
+        let mut row = Listed::new(&of.queue, of.job.clone());
+        if at < found.exact.len() {
+            row.remark = markup!("<div class=job-match><em>has this id</em></div>");
+        } else if let Some(hit) = &of.matched {
+            let [before, text, after] = [&hit.before, &hit.text, &hit.after].map(|part| isolated(part));
+            row.remark = markup!("<div class=job-match><em>found in its {}</em> <bdi>{before}<mark>{text}</mark>{after}</bdi></div>", hit.field; before, text, after);
+            row.job.text.take_if(|_| hit.field == "data");
+            row.job.result.take_if(|_| hit.field == "result");
+        }
+        row
+    });
+    rows.take(if inside { LISTED_INSIDE } else { usize::MAX })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(serials: &[u64], next: Option<&str>) -> JobSearch {
+        let jobs = serials.iter().map(|serial| {
+            let mut found = FoundJob::default();
+            found.job.serial = Some(*serial);
+            found
+        });
+        JobSearch {
+            jobs: jobs.collect(),
+            next: next.map(str::to_owned),
+            ..JobSearch::default()
+        }
+    }
+
+    #[test]
+    fn a_job_that_two_steps_find_is_listed_once() {
+        let all = add(step(&[9, 8], Some("a")), step(&[8, 7], None));
+        assert_eq!(all, step(&[9, 8, 7], None));
+    }
+
+    #[test]
+    fn longer_numbers_neither_bury_a_match_nor_stop_the_search() {
+        let mut found = step(&[3, 2, 1], None);
+        for (job, (before, after)) in found.jobs.iter_mut().zip([("9", ""), ("", "0"), ("order-", ",")]) {
+            let hit = job.matched.insert(wiber_protocol::job::JobMatch::default());
+            (hit.before, hit.text, hit.after) = (before.into(), "4711".into(), after.into());
+        }
+        assert_eq!((weight(&found), rows(&found, true).len()), (1, 2));
+        assert_eq!(rows(&found, false)[0].job.serial, Some(1));
+    }
+
+    #[test]
+    fn only_a_complete_search_says_that_nothing_matches() {
+        let partial = JobSearch {
+            unsearched_count: 1,
+            ..step(&[], None)
+        };
+        for open in [step(&[], Some("a")), partial] {
+            assert_eq!(headline("x", Some(&open)), "No job matches “x” so far");
+        }
+        assert_eq!(headline("x", Some(&step(&[], None))), "No job matches “x”");
+    }
+}

@@ -1,0 +1,59 @@
+//! Times and durations as the pages of jobs word them. A job can take a millisecond or a year.
+
+use leptos::prelude::*;
+use wiber_api::words::{NBSP, age, duration, roughly, time_of_day};
+
+use super::calendar::Zone;
+use crate::live::Live;
+
+/// The present, and the reader's time zone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Clock {
+    pub now_ms: i64,
+    pub offset_min: i32,
+}
+
+impl Clock {
+    /// Notifies its caller once a second, unless the page is paused, hidden or without its gateway.
+    pub(crate) fn of(live: Live) -> Self {
+        live.seconds_shown();
+        Self {
+            now_ms: untrack(|| live.now_ms()),
+            offset_min: live.utc_offset_min(),
+        }
+    }
+
+    /// Returns `11:58:12`, with as much of the date as differs from today's.
+    pub(crate) fn moment(self, at_ms: i64) -> String {
+        let [(day, year), today] = [at_ms, self.now_ms].map(|ms| Zone(self.offset_min).date(ms));
+        let time = &time_of_day(at_ms, self.offset_min)[..8];
+        if year != today.1 && (at_ms - self.now_ms).abs() > 180 * 86_400_000 {
+            format!("{day} {year}, {time}")
+        } else if day == today.0 {
+            time.to_owned()
+        } else {
+            format!("{day}, {time}")
+        }
+    }
+
+    pub(crate) fn ago(self, at_ms: i64) -> String {
+        format!("{} ago", roughly((self.now_ms - at_ms).max(0).cast_unsigned()))
+    }
+
+    /// Returns `in 3 min`, or `now` for a time that has come.
+    pub(crate) fn until(self, at_ms: i64) -> String {
+        match at_ms - self.now_ms {
+            ..1_000 => "now".to_owned(),
+            ms => format!("in {}", duration(ms.cast_unsigned())),
+        }
+    }
+}
+
+/// Returns `5 ms`, `1.2 s` or `3 d 4 h`.
+pub(crate) fn length(ms: i64) -> String {
+    match ms {
+        ..1 => format!("<1{NBSP}ms"),
+        1..1_000 => format!("{ms}{NBSP}ms"),
+        _ => age(ms.cast_unsigned()),
+    }
+}

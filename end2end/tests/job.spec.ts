@@ -1,0 +1,173 @@
+// The page of a job, and the search for jobs.
+import { readFileSync } from 'node:fs';
+import type { APIRequestContext, Page } from '@playwright/test';
+import { expectGoodLooks, violations } from '../fixtures/looks.ts';
+import { expect as expectSoon, test } from '../fixtures/test.ts';
+
+const expect = expectSoon.configure({ timeout: 20_000 });
+test.use({ actionTimeout: 20_000 });
+
+const TRACEBACK = 'Traceback (most recent call last):\n  File "shop.py", line 7, in fulfil\n    bank.charge(<b>)\nConnectionError: secret bank is down';
+const DATA = '{"order":12345678901234567890123,"price":1.10,"note":"secret 4711"}';
+const WORKER = { worker: 'shop-1', worker_host: 'web-2', worker_version: '1.4', steps: true, max: 1, wait_ms: 20_000 };
+
+/** Declares a queue, and returns what its producers and workers can do. */
+async function queue(request: APIRequestContext, name: string, settings: object = {}) {
+  const set = (data: object) => expect(async () => expect(await request.put(`/api/queues/${name}`, { data })).toBeOK()).toPass();
+  await set({ ack_timeout_ms: 600_000, backoff_ms: [600_000], ...settings });
+  const post = async (path: string, data: object) => (await request.post(`/api/${path}`, { data, failOnStatusCode: true })).json();
+  const pull = async () => {
+    const [record] = (await post(`groups/${name}/workers/pull`, WORKER)).records;
+    return Object.assign((verb: string, data = {}) => post(`groups/${name}/workers/${verb}`, { receipt: record.receipt, ...data }), { record });
+  };
+  const path = (id: string) => `/queues/${name}/job?id=${encodeURIComponent(id)}`;
+  const heldUp = async (id: string): Promise<string> => (await (await request.get(`/api${path(id)}`)).json()).job.held_up;
+  return { set, pull, path, heldUp, add: (job: object) => post(`queues/${name}/jobs`, job) };
+}
+
+const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
+
+test('the page follows a job through a failure, its children and a signal', async ({ cluster, dashboard, page, request, expectedConsole }) => {
+  test.setTimeout(180_000);
+  await cluster.startNodes();
+  const [orders, parcels] = [await queue(request, 'orders'), await queue(request, 'parcels')];
+  const headers = { 'content-type': 'application/json', tenant: 'secret-tenant' };
+  await orders.add({ id: '..', name: 'fulfil', key: 'secret-key', text: DATA, headers, unique: 'secret-name' });
+  let run = await orders.pull();
+  await run('step', { name: 'secret charge', text: 'ch_17' });
+  await run('nack', { error: TRACEBACK });
+  await dashboard.open(orders.path('..'));
+  await expect(dashboard.headline).toHaveText('fulfil waits to retry: ConnectionError: secret bank is down');
+  const traceback = region(page, 'Attempts').locator('pre');
+  const join = { name: 'pack', children: Array.from({ length: 12 }, (_, at) => ({ queue: 'parcels', name: `pack-${at}` })) };
+
+  await test.step('updates leave the selection and a form alone, and do not load the texts again', async () => {
+    const loads: string[] = [];
+    page.on('request', (sent) => loads.push(sent.url()));
+    await button(page, 'Retry now').press('Enter');
+    await expect(page.locator('.job-answer')).toBeFocused();
+    await traceback.selectText();
+    run = await orders.pull();
+    await run('progress', { fraction: 0.4, text: 'secret packing' });
+    await expect(dashboard.headline).toHaveText('fulfil runs on web-2');
+    expect(await page.evaluate(() => String(getSelection()))).toBe(TRACEBACK);
+    await button(page, 'Edit and enqueue again…').press('Enter');
+    const editor = page.getByLabel('The data of the new job');
+    await editor.fill('{"half');
+    await run('join', join);
+    await (await parcels.pull())('reject', { error: 'ValueError: secret box' });
+    await expect(dashboard.headline).toHaveText('fulfil waits for 11 of its 12 children');
+    await expect(editor).toBeFocused();
+    await expect(page.getByRole('progressbar')).toHaveAttribute('value', '40');
+    expect(loads.filter((url) => url.includes('/texts'))).toEqual([]);
+    await dashboard.press('Enqueue as a new job');
+    await expect(page.getByText('the data is no longer JSON')).toBeVisible();
+    await editor.fill('{}');
+    await dashboard.press('Enqueue as a new job');
+    await expect(page.getByText('has the same unique name')).toBeVisible();
+    await button(page, 'secret charge').press('Enter');
+    await expect(region(page, 'Steps and time')).toContainText('ch_17');
+    await expectGoodLooks(page, 'job');
+    await editor.press('Escape');
+    await expect(button(page, 'Edit and enqueue again…')).toBeFocused();
+  });
+
+  await test.step('children are listed by state, and lead back to their parent', async () => {
+    const names = region(page, 'Children').locator('.job-name a');
+    await dashboard.press('11 open');
+    await expect(names.first()).toHaveText('pack-1');
+    await dashboard.press('next page');
+    await expect(names).toHaveText(['pack-11']);
+    await dashboard.press('1 dead');
+    await page.getByRole('link', { name: 'pack-0' }).press('Enter');
+    await expect(dashboard.headline).toHaveText('pack-0 is dead: ValueError: secret box');
+    await page.getByRole('link', { name: '..', exact: true }).click();
+    await expect(page).toHaveURL(/orders\/job\?id=\.\.&serial=/);
+  });
+
+  await test.step('the role look can follow the same link, and gets no content', async () => {
+    const look = { headers: { authorization: `Bearer ${cluster.token('look')}` } };
+    await expect(async () => {
+      const html = await (await request.get(page.url(), look)).text();
+      expect(html).toMatch(/for 11 of its 12 children.*web-2.*pack-0/s);
+      expect(html).not.toMatch(/secret|Signal…|Cancel…/);
+    }).toPass();
+    expect((await request.get(`/api${orders.path('..')}`, look)).status()).toBe(403);
+  });
+
+  await test.step('a signal wakes the job', async () => {
+    await request.post('/api/queues/parcels/jobs/cancel', { data: { state: 'waiting' } });
+    run = await orders.pull();
+    await run('join', join);
+    await run('wait', { name: 'signed' });
+    await expect(dashboard.headline).toHaveText('fulfil waits for the signal “signed”');
+    await button(page, 'Signal…').press('Enter');
+    await expect(page.getByRole('textbox', { name: 'signal' })).toBeFocused();
+    await page.keyboard.press('Enter');
+    await expect(page.getByText('The job has the signal.')).toBeVisible();
+    await (await orders.pull())('ack', { result: 'shipped' });
+    await expect(region(page, 'Result')).toContainText('shipped');
+    await expect(button(page, 'Signal…')).toBeHidden();
+  });
+
+  await test.step('a copy keeps its numbers, key and headers, and can be cancelled', async () => {
+    await dashboard.press('Edit and enqueue again…');
+    const editor = page.getByLabel('The data of the new job');
+    await editor.fill((await editor.inputValue()).replace('4711', '4712'));
+    await dashboard.press('Enqueue as a new job');
+    await expect(page).toHaveURL(/id=copy-/);
+    expect((await orders.pull()).record).toMatchObject({ text: DATA.replace('4711', '4712'), key: 'secret-key', headers });
+    await dashboard.press('Cancel…');
+    await dashboard.press('Cancel the job');
+    await expect(dashboard.headline).toHaveText('fulfil was cancelled while it ran');
+  });
+
+  await test.step('the node says what holds a job back', async () => {
+    const mails = await queue(request, 'mails', { order: 'key', max_running: 1 });
+    await mails.add({ jobs: [{ key: 'ada' }, { id: 'a', key: 'ada' }, { id: 'b', key: 'bob' }] });
+    expect(await mails.heldUp('b')).toContain('has no worker');
+    await mails.pull();
+    expect(await mails.heldUp('a')).toContain('earlier jobs of its key');
+    expect(await mails.heldUp('b')).toContain('runs as many jobs as it may');
+    await mails.set({ paused: true });
+    expect(await mails.heldUp('b')).toContain('is paused');
+  });
+
+  await test.step('the search goes on by itself, can be stopped, and shows the match', async () => {
+    let steps = 0;
+    // So few jobs take a single step, so empty steps stand in for a long search.
+    await page.route('**/api/jobs?*find=slow*', (route) =>
+      route.fulfill({ json: { exact: [], jobs: [], next: 'n', looked: ++steps, stored: 1e6, back_to_ms: 0, queues: 3, unsearched_count: 0, unsearched: [] } }),
+    );
+    await dashboard.open('/jobs?find=4711');
+    await expect(dashboard.headline).toHaveText(/jobs? match/);
+    await expect(page.locator('mark').last()).toHaveText('4711');
+    await expectGoodLooks(page, 'search');
+    await page.getByRole('searchbox').fill('slow');
+    await page.keyboard.press('Enter');
+    await expect.poll(() => steps).toBeGreaterThan(2);
+    await button(page, 'Stop').press('Enter');
+    await expect(button(page, 'Search further')).toBeFocused();
+    await expect(page.getByText(/of 1,000,000\sjobs in 3\squeues, back to .*not searched yet/)).toBeVisible();
+  });
+
+  await test.step('an odd id is found, and its binary data is downloaded whole', async () => {
+    const [id, bytes] = ['a/b?c=%41&d#e+\\é', Buffer.alloc(300_000, 0xfe)];
+    await orders.add({ id, base64: bytes.toString('base64'), delay_ms: 3_600_000 });
+    await page.getByRole('searchbox').fill(id);
+    await page.keyboard.press('Enter');
+    await page.getByRole('link', { name: id }).click();
+    await expect(dashboard.headline).toContainText(`${id} is delayed until`);
+    expect(readFileSync(await (await dashboard.download('download the data')).path()).equals(bytes)).toBe(true);
+  });
+
+  await test.step('without the cluster, the page keeps the job and says that it is old', async () => {
+    expectedConsole.push(/status of 50[34]/);
+    for (const id of cluster.ids) await expect(await request.post(`/api/nodes/${id}/kill`)).toBeOK();
+    await expect(dashboard.headline).toContainText(/Last seen: .* is delayed/);
+    await dashboard.press('Run now');
+    await expect(page.locator('.job-answer .alarm')).toBeVisible();
+    expect(await violations(page)).toEqual([]);
+  });
+});
