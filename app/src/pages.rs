@@ -2,7 +2,7 @@
 
 use leptos_router::NavigateOptions;
 use wiber_api::words::encoded;
-use wiber_protocol::jobs::QUEUE_GROUP;
+use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP};
 
 use crate::prefix::prefixed;
 
@@ -64,7 +64,7 @@ pub fn job(queue_name: &str, id: &str, serial: Option<u64>) -> String {
 
 /// The page of the job whose message has this offset.
 pub fn job_at(queue_name: &str, offset: u64) -> String {
-    format!("{}/job?offset={offset}", queue(queue_name))
+    job(queue_name, "", Some(serial_at(offset)))
 }
 
 /// The search for jobs in all queues.

@@ -112,7 +112,7 @@ test('every page of a stopped cluster is accessible and fits a window of 360 px'
   test.slow();
   expectedConsole.push(/status of (404|503)/);
   await page.setViewportSize({ width: 360, height: 844 });
-  for (const place of [...PLACES, '/queues']) {
+  for (const place of [...PLACES, '/queues', '/queues/none/job?id=x', '/jobs', '/workers']) {
     await dashboard.open(place);
     await expectNoSidewaysScroll(page, place);
     expect.soft(await violations(page), place).toEqual([]);

@@ -99,6 +99,9 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await enter('button', 'cancel: all 1 retrying');
     await enter('button', 'Yes, cancel');
     await expectCounts('12 1 1 0 1 1 1 1 0');
+    await expect(region('Jobs')).toContainText(/Cancelled 1\sjob/);
+    await enter('button', /^retry all with “B secret/);
+    await expectCounts('12 2 1 0 1 0 1 1 0');
     await enter('link', '12 delayed');
     await enter('link', 'older jobs');
     await expect(jobs).toContainText(['later-1', 'later-0']);

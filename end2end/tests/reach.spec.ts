@@ -17,7 +17,7 @@ async function useEverything(dashboard: Dashboard, url: string): Promise<void> {
   await dashboard.send('<b>not markup</b>');
 
   const pages = page.getByRole('navigation', { name: 'Pages' });
-  await pages.getByRole('link', { name: 'Terminals' }).click();
+  for (const name of ['Cluster', 'Terminals']) await pages.getByRole('link', { name }).click();
   await expect(page).toHaveURL(`${url}terminals`);
   await page.reload();
   await expect(dashboard.terminal('n1')).toContainText('INFO');

@@ -45,6 +45,21 @@ struct Board {
 }
 
 impl Board {
+    /// Returns the number of jobs in the listed states.
+    fn count(self) -> u64 {
+        let (listed, counts) = (self.address.read().state, self.counts.get());
+        let states = JobStatus::ALL
+            .iter()
+            .filter(|state| listed.is_none_or(|of| of == **state));
+        states.map(|state| counts.of(*state)).sum()
+    }
+
+    /// Returns whether the list may read too many jobs to be repeated every few seconds.
+    fn is_costly(self) -> bool {
+        const MAX_REREAD_JOBS: u64 = 5_000;
+        self.address.read().is_filtered() && self.count() > MAX_REREAD_JOBS
+    }
+
     fn href(self, address: &Address) -> String {
         format!(
             "{}?{}",

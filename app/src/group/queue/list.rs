@@ -28,28 +28,40 @@ fn name_of(job: &JobRecord) -> String {
 }
 
 /// Loads a page. While a long search has found nothing, it goes on by itself.
-fn load(board: Board) -> Loaded<JobPage> {
+fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
     // The address that is searched, and how far it has had no match.
     let passed = RwSignal::new(None::<(super::Address, String)>);
-    let page = rest::load::<JobPage>(Refresh::Seconds(2), move || {
-        let address = board.address.get();
-        let further = passed.get().filter(|(of, _)| *of == address);
-        let address = further.map_or(address, |(of, next)| of.at(&next));
-        api_path(
-            board.group,
-            &format!("/jobs?limit={PAGE_JOBS}&{}", address.filter()),
-        )
-    });
+    let is_costly = memo(move || board.is_costly());
+    let [repeated, once] =
+        [(false, Refresh::Seconds(2)), (true, Refresh::Never)].map(|(for_costly, refresh)| {
+            rest::load::<JobPage>(refresh, move || {
+                let address = board.address.get();
+                let further = passed.get().filter(|(of, _)| *of == address);
+                let query = further.map_or(address, |(of, next)| of.at(&next)).filter();
+                text_if(
+                    is_costly.get() == for_costly,
+                    api_path(board.group, &format!("/jobs?limit={PAGE_JOBS}&{query}")),
+                )
+            })
+        });
+    let page = move || if is_costly.get() { once } else { repeated };
     Effect::new(move |_| {
-        if let Some(next) = page.read(|page| page.next.clone().filter(|_| page.jobs.is_empty())) {
+        if let Some(next) = page().read(|page| page.next.clone().filter(|_| page.jobs.is_empty())) {
             passed.set(Some((board.address.get_untracked(), next)));
         }
     });
+    // A new job may be among those that the search has passed.
+    let count = memo(move || (!is_costly.get()).then(|| board.count()));
     Effect::watch(
-        move || (board.actions.ended.track(), board.address.track()),
-        move |_, _, _| {
+        move || (count.track(), board.address.track()),
+        move |_, _, _| passed.set(None),
+        false,
+    );
+    Effect::watch(
+        move || board.actions.ended.track(),
+        move |(), _, _| {
             passed.set(None);
-            page.reload();
+            untrack(page).reload();
         },
         false,
     );
@@ -94,7 +106,7 @@ pub(super) fn list(board: Board) -> AnyView {
         // The answer for the previous tab stays until the next one arrives.
         let state = board.address.read().state;
         let is_wanted = |job: &&JobRecord| state.is_none_or(|state| state == job.state);
-        page.read(|page| page.jobs.iter().filter(is_wanted).map(listed).collect())
+        page().read(|page| page.jobs.iter().filter(is_wanted).map(listed).collect())
     });
     let act = Callback::new(move |(pressed, Listed { job, .. }): (String, Listed)| {
         if let Some(verb) = verbs(job.state).iter().find(|verb| label(verb) == pressed) {
@@ -114,19 +126,20 @@ pub(super) fn list(board: Board) -> AnyView {
         link(
             "older jobs",
             text(move || {
-                page.read(|page| page.next.as_deref().map(from))
+                page()
+                    .read(|page| page.next.as_deref().map(from))
                     .unwrap_or_default()
             }),
         ),
         paragraph(
             "alarm",
-            memo(move || page.error.get().map(|error| error.detail).unwrap_or_default()),
+            memo(move || page().error.get().map(|error| error.detail).unwrap_or_default()),
         ),
     ];
     let parts = vec![
         tools(board, memo(move || !jobs.read().is_empty())),
         board.actions.view(),
-        table(jobs, false, memo(move || nothing(board, page)), Some(act)),
+        table(jobs, false, memo(move || nothing(board, page())), Some(act)),
     ];
     view! { <section class="board-jobs" aria-label="Jobs">{parts}<div class="sheet-form small">{paging}</div></section> }.into_any()
 }

@@ -67,6 +67,10 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
     let remark = memo(move || {
         let Address { state, name, .. } = address.get();
         text_if(!is_applied(), "Enter searches. ")
+            + &text_if(
+                is_applied() && board.is_costly(),
+                "This list does not update by itself. ",
+            )
             + &text_if(state.is_none(), "All states, newest first. ")
             + &text_if(!name.is_empty(), format!("Named {}.", isolated(&name)))
     });
@@ -120,6 +124,9 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
             find: typed.get().trim().to_owned(),
             ..address.get().at("")
         };
+        if wanted == address.get() {
+            actions.ended.notify();
+        }
         navigate(&board.href(&wanted), pages::in_place());
     };
     view! {
