@@ -4,18 +4,20 @@ use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, W
 
 use crate::{messages::Messages, request::ApiError};
 
-/// Returns `messages` for the worker that the parameters `worker`, `worker_version` and `steps` describe.
+/// Returns `messages` for the worker that the parameters `worker`, `worker_version`, `worker_host` and `steps` describe.
 pub(crate) fn named(
     messages: Messages,
     name: Option<String>,
     version: Option<String>,
+    host: Option<String>,
     knows_steps: bool,
 ) -> Result<Messages, ApiError> {
     let mut worker = WorkerInfo::default();
     worker.knows_steps = knows_steps;
-    (worker.name, worker.version) = match name {
-        Some(name) => (name, version),
+    (worker.name, worker.version, worker.host) = match name {
+        Some(name) => (name, version, host),
         None if knows_steps => return Err(ApiError::invalid("`steps` needs `worker`.")),
+        None if host.is_some() => return Err(ApiError::invalid("`worker_host` needs `worker`.")),
         None if version.is_none() => return Ok(messages),
         None => return Err(ApiError::invalid("`worker_version` needs `worker`.")),
     };

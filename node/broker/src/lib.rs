@@ -35,7 +35,7 @@ mod timings;
 mod upkeep;
 pub mod write;
 
-pub use wiber_state::{Committed, Key, Kind, StateLimits};
+pub use wiber_state::{Committed, HISTOGRAM_BOUNDS_MS, Key, Kind, NameTotals, QueueTotals, StateLimits};
 
 pub use self::{
     broker::{Broker, Joining, NotOpened, Peer, Start, consumers},

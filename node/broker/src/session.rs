@@ -13,6 +13,7 @@ mod following;
 mod group;
 mod jobs;
 mod listing;
+mod overview;
 mod reading;
 mod records;
 mod report;

@@ -88,9 +88,10 @@ pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     job::{
-        Attempt, AttemptOutcome, ChildCounts, ChildJob, ChildPage, ChildQuery, Enqueued, JobFilter,
-        JobOptions, JobPage, JobProgress, JobRecord, JobSignal, JobStatus, JobStep, OnDuplicate, ParentJob,
-        Steered, Steering, StepKind, StepPage, StepState, Stepped, WorkerInfo,
+        Attempt, AttemptOutcome, Bucket, ChildCounts, ChildJob, ChildPage, ChildQuery, Durations, Enqueued,
+        Figures, JobFilter, JobOptions, JobPage, JobProgress, JobRecord, JobSignal, JobStatus, JobStep,
+        ListedWorker, NameFigures, OnDuplicate, ParentJob, QueueFigures, RunningJob, Steered, Steering,
+        StepKind, StepPage, StepState, Stepped, VersionMark, WorkerInfo, WorkerList, WorkerQueue,
     },
     job_op::Piece,
     jobs::{

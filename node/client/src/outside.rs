@@ -50,6 +50,15 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the name of a worker that has none of its own: `<host>:<pid>`.
     fn worker_name(&self) -> String {
+        format!(
+            "{}:{}",
+            self.host_name().as_deref().unwrap_or("localhost"),
+            std::process::id()
+        )
+    }
+
+    /// Returns the name of this machine, for the list of workers.
+    fn host_name(&self) -> Option<String> {
         let of_kernel = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let variables = ["HOSTNAME", "COMPUTERNAME"]
             .map(std::env::var)
@@ -58,10 +67,8 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
         let mut names = of_kernel
             .into_iter()
             .chain(variables)
-            .map(|host| format!("{}:{}", host.trim(), std::process::id()));
-        names
-            .find(|name| wiber_protocol::line::check_name(name).is_ok())
-            .unwrap_or_else(|| format!("localhost:{}", std::process::id()))
+            .map(|host| host[..host.floor_char_boundary(64)].trim().to_owned());
+        names.find(|name| wiber_protocol::line::check_name(name).is_ok())
     }
 }
 

@@ -113,7 +113,7 @@ wire! { Compact:
     }
     struct Terms { priority, max_deliveries, unique, user, may_manage, is_sole }
     struct Unique { name, replaces, max_delay_ms }
-    struct WorkerInfo { name, version, schedules, knows_steps }
+    struct WorkerInfo { name, version, host, schedules, knows_steps }
     enum Steering [Retry, Cancel]
     enum JobOutcome {
         0 => Delayed { serial },

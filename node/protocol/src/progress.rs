@@ -81,7 +81,7 @@ pub struct Progress {
     /// Over about five seconds. A failure is an attempt that was nacked or rejected, timed out or lost its worker.
     pub done_per_s: f64,
     pub failed_per_s: f64,
-    /// The share of failures among the attempts of about two minutes, from 0 to 1.
+    /// The share of failures among the attempts of about two minutes, from 0 to 1. It begins again after 20 successes in a row.
     pub failed_share: f64,
     /// For how long jobs have been open while none was done or went to sleep.
     pub stalled_ms: u64,

@@ -44,6 +44,7 @@ def test_a_record_has_each_attempt_with_its_worker_and_its_whole_error() -> None
     first, second = record["attempts"]
     assert first["worker"].endswith(f":{os.getpid()}") and first["error_kind"] == failed.value.kind == "KeyError"
     assert (second["worker"], second["worker_version"], second["error"]) == ("second one", "1.2", None)
+    assert first["worker"].startswith(f"{second['worker_host']}:")
     assert (queue.job("never").get(), wiber.Queue("none").job("never").state()) == (None, None)
 
 

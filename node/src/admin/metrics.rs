@@ -7,6 +7,7 @@ mod groups;
 mod integrity;
 mod load;
 mod members;
+mod names;
 mod nats;
 mod times;
 mod verdict;
@@ -19,6 +20,7 @@ use wiber_telemetry::metrics::{Kind, Page};
 
 pub(crate) use self::{
     groups::{add_troubled, render_jobs, render_sleepers, render_troubles},
+    names::render_names,
     times::render_older,
 };
 

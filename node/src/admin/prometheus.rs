@@ -41,6 +41,7 @@ pub(super) async fn handle(
         metrics::render_jobs(&mut page, &status, |group| report.jobs_of(group));
         metrics::render_sleepers(&mut page, &status, &findings);
         metrics::render_troubles(&mut page, &status, &findings.troubles);
+        metrics::render_names(&mut page, &report.figure_totals());
         if older_names {
             metrics::render_older(&mut page, &status);
         }

@@ -39,7 +39,8 @@ pub(crate) use self::parts::nats::Turns;
 pub(crate) use self::{
     all::is_pinned,
     consumer::{put_changes, read_changes, size_bytes},
-    parts::reports::{JobEvent, Report},
+    parts::backlog::Arriving,
+    parts::reports::{DueSince, JobEvent, Report},
     rules::counts::Ended,
 };
 pub use self::{

@@ -33,6 +33,8 @@ pub enum Invariant {
         "the card of a job differs from its group, from its joins, or from the other jobs of its unique name"
     )]
     JobStates,
+    #[error("the figures by name exceed their bounds, differ from their sums, or belong to no queue")]
+    Figures,
     #[error("the streams differ from their topics, their consumers or their list of advisories")]
     Streams,
     #[error("the order or the counts of the leader tasks differ from the tasks")]

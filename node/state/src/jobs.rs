@@ -8,12 +8,14 @@
 
 mod card;
 mod cards;
+mod figures;
 mod finder;
 mod joins;
 mod labels;
 mod packed;
 mod page;
 mod register;
+mod saved;
 mod step;
 
 use std::{
@@ -23,28 +25,33 @@ use std::{
 };
 
 use wiber_protocol::{
-    codec::Compact,
-    job::StepKind,
+    job::{Bucket, StepKind},
     jobs::{JobState, QUEUE_GROUP, QueueChanges},
-    wire,
 };
 
-pub use self::card::StoredResult;
+use self::figures::Figures;
+pub use self::{
+    card::StoredResult,
+    figures::{HISTOGRAM_BOUNDS_MS, NameTotals},
+};
 pub(crate) use self::{
     card::{Card, Claim, Crash, End, Run, Slot, digest},
     cards::{Cards, PageKey},
+    figures::{Sighting, short_version},
     joins::{Child, Chore, Join, Joins, Phase},
     labels::Labels,
     packed::{NotePlace, Packed},
-    page::{Page, Times},
+    page::Times,
     register::Register,
+    saved::{JobChanges, SavedJobs},
     step::{Advance, Link, Stage, Step},
 };
 use crate::{
     consumers::dead_letter_topic,
     invariant::{Checked, Invariant},
-    journal::{Changes, Journaled},
+    journal::Journaled,
     mutant::{self, Mutant},
+    now::Now,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -60,6 +67,7 @@ pub struct Jobs {
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
+    pub(crate) figures: Figures,
     /// A disk was nearly full, so the jobs that ended before this time of the replicated clock go early.
     pub(crate) hurry_ms: u64,
     /// The notes that no card needs any more. The current entry deletes them.
@@ -99,63 +107,6 @@ impl Signal {
     }
 }
 
-/// The changes of one index segment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct JobChanges {
-    registers: Changes<u64, Register>,
-    pages: Changes<PageKey, Arc<Page>>,
-    labels: Changes<u64, Arc<str>>,
-    joins: Changes<u64, Join>,
-    children: Changes<(u64, u64), Arc<Vec<Child>>>,
-    hurry_ms: u64,
-}
-
-wire! { Compact: struct JobChanges { registers, pages, labels, joins, children, hurry_ms } }
-
-impl JobChanges {
-    pub(crate) fn size_bytes(&self) -> usize {
-        let pages = self.pages.iter().filter_map(|(_, page)| page.as_deref());
-        let children = self.children.iter().filter_map(|(_, page)| page.as_deref());
-        size_of_val(&*self.joins)
-            + children.map(|page| size_of_val(&**page)).sum::<usize>()
-            + size_of_val(&*self.pages)
-            + pages.map(Page::size_bytes).sum::<usize>()
-    }
-}
-
-/// The sum of several [`JobChanges`]. It has no indexes.
-#[derive(Default)]
-pub(crate) struct SavedJobs {
-    registers: Journaled<u64, Register>,
-    pages: Journaled<PageKey, Arc<Page>>,
-    labels: Journaled<u64, Arc<str>>,
-    joins: Journaled<u64, Join>,
-    children: joins::Pages,
-    hurry_ms: u64,
-}
-
-impl SavedJobs {
-    pub(crate) fn add(&mut self, changes: JobChanges) {
-        self.registers.replay(changes.registers);
-        self.pages.replay(changes.pages);
-        self.labels.replay(changes.labels);
-        self.joins.replay(changes.joins);
-        self.children.replay(changes.children);
-        self.hurry_ms = changes.hurry_ms;
-    }
-
-    pub(crate) fn whole(&self) -> JobChanges {
-        JobChanges {
-            registers: self.registers.whole(),
-            pages: self.pages.whole(),
-            labels: self.labels.whole(),
-            joins: self.joins.whole(),
-            children: self.children.whole(),
-            hurry_ms: self.hurry_ms,
-        }
-    }
-}
-
 impl Jobs {
     pub(crate) fn new(saved: SavedJobs) -> Self {
         let mut labels = Labels::new(saved.labels);
@@ -166,6 +117,7 @@ impl Jobs {
             cards,
             labels,
             joins: Joins::new(saved.joins, saved.children),
+            figures: Figures::new(saved.rows, saved.versions),
             hurry_ms: saved.hurry_ms,
             ..Self::default()
         };
@@ -186,6 +138,18 @@ impl Jobs {
     /// Returns the value that the code of a program has last declared for each setting of a queue.
     pub fn code_of(&self, queue: &str) -> Option<&QueueChanges> {
         Some(&self.register(self.number_of(queue)?).code)
+    }
+
+    /// Returns how many jobs of a queue were cancelled while they were delayed. Its group has never seen them.
+    pub fn cancelled_delayed(&self, queue: &str) -> u64 {
+        self.number_of(queue)
+            .map_or(0, |number| self.register(number).cancelled_delayed)
+    }
+
+    /// Adds an event of a job to the figures of its name.
+    pub(crate) fn count(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
+        let name = self.labels.texts.get(&card.name).cloned().unwrap_or_default();
+        self.figures.add(number, name, event, now);
     }
 
     pub(crate) fn number_of(&self, queue: &str) -> Option<u64> {
@@ -220,6 +184,7 @@ impl Jobs {
         if let Some(number) = self.by_queue.remove(queue) {
             self.by_dead_topic.remove(&*dead_letter_topic(queue, QUEUE_GROUP));
             self.edit(number, Register::close);
+            self.figures.remove_queue(number);
             self.news.concerns_all = true;
         }
     }
@@ -321,7 +286,7 @@ impl Jobs {
 
     /// Returns a generous estimate of this part's size in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        (self.cards.bytes() + self.labels.bytes() + 128 * self.registers.len()) as u64
+        (self.cards.bytes() + self.labels.bytes() + self.figures.bytes() + 128 * self.registers.len()) as u64
             + self.joins.encoded_bytes()
     }
 
@@ -341,6 +306,8 @@ impl Jobs {
             labels: self.labels.texts.take_changes(),
             joins: self.joins.all.take_changes(),
             children: self.joins.pages.take_changes(),
+            rows: self.figures.rows.take_changes(),
+            versions: self.figures.versions.take_changes(),
             hurry_ms: self.hurry_ms,
         }
     }
@@ -352,12 +319,19 @@ impl Jobs {
             labels: self.labels.texts.clone(),
             joins: self.joins.all.clone(),
             children: self.joins.pages.clone(),
+            rows: self.figures.rows.clone(),
+            versions: self.figures.versions.clone(),
             hurry_ms: self.hurry_ms,
         }
     }
 
     /// Checks the indexes, and that the cards refer to exactly the `notes`: the offsets stored in the hidden topic.
     pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> Checked {
+        self.figures.check(|number| {
+            self.registers
+                .get(&number)
+                .is_some_and(|register| !register.is_closed)
+        })?;
         let (rebuilt, mut needed) = (Self::new(self.saved()), Vec::new());
         let mut is_found = true;
         for (&(number, first), page) in self.cards.pages.iter() {

@@ -127,6 +127,12 @@ pub enum Mutant {
     RestoreNotFenced,
     /// A restored job lacks its result, its errors and the values of its steps.
     RestoreDropsNotes,
+    /// A restored group has only the last piece of its pending jobs.
+    RestoreDropsPending,
+    /// A restore that is given up leaves its records behind.
+    AbortedRestoreStays,
+    /// A checkpoint omits the unfinished restores.
+    RestoresNotInCheckpoint,
     /// A paused group goes on delivering.
     PauseIgnored,
     /// A deferred job loses an attempt.
@@ -159,6 +165,8 @@ pub enum Mutant {
     PriorityIgnored,
     /// The record of a job does not learn that an attempt has failed.
     RecordMissesFailure,
+    /// The figures by name leave out the failed attempts.
+    FiguresMissFailure,
     /// The replacement of a running job does not wait for its end.
     SuccessorNotHeld,
     /// Such a replacement still waits after that end.

@@ -67,6 +67,8 @@ struct Pull {
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
+    /// With `worker`, the machine on which it runs.
+    worker_host: Option<String>,
     /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
     #[schemars(with = "Option<bool>")]
     steps: bool,
@@ -77,6 +79,7 @@ from_params!(Pull {
     wait_ms: number_in(0..=MAX_PULL_WAIT_MS).unwrap_or(0),
     worker: checked(check_name),
     worker_version: checked(check_name),
+    worker_host: checked(check_name),
     steps: flag(),
 } with IS_OPTIONAL);
 
@@ -96,11 +99,12 @@ async fn pull(
         wait_ms,
         worker,
         worker_version,
+        worker_host,
         steps,
     }): JsonBody<Pull>,
 ) -> Result<Json<Pulled>, ApiError> {
     let messages = gateway.messages.metered(connection.clone());
-    let group = worker::named(messages, worker, worker_version, steps)?.group(&topic, &group)?;
+    let group = worker::named(messages, worker, worker_version, worker_host, steps)?.group(&topic, &group)?;
     let place = (wait_ms > 0)
         .then(|| connection.wait_for(Waiting::Pull))
         .transpose();

@@ -69,6 +69,8 @@ pub(super) struct RecordsQuery {
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
+    /// With `worker`, the machine on which it runs.
+    worker_host: Option<String>,
     /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
     #[schemars(with = "Option<bool>")]
     steps: bool,
@@ -90,6 +92,7 @@ from_params!(RecordsQuery {
     limit: number(),
     worker: checked(check_name),
     worker_version: checked(check_name),
+    worker_host: checked(check_name),
     steps: flag(),
 });
 
@@ -306,6 +309,7 @@ pub(super) async fn open(
         messages,
         query.worker.clone(),
         query.worker_version.clone(),
+        query.worker_host.clone(),
         query.steps,
     )?;
     if role < UserRole::Operate {

@@ -35,6 +35,12 @@ const MANY_RETRYING: u64 = 10;
 /// A group is unreliable if this share of its recent attempts has failed, in at least `UNRELIABLE_JOBS` different jobs.
 const UNRELIABLE_SHARE: f64 = 0.2;
 const UNRELIABLE_JOBS: f64 = 5.0;
+/// After this many successes in a row, the earlier failures no longer count. At `UNRELIABLE_SHARE`, that is a chance of 1 %.
+const RECOVERED: u64 = 20;
+/// A group whose failed jobs have all ended is no longer unreliable after this time without a failure. Where jobs fail
+/// seldom, it takes this many of the usual gaps between them.
+const CALM_MS: u64 = 3_000;
+const CALM_GAPS: u64 = 4;
 /// The time constants of the rates and of the shares, in seconds.
 const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
@@ -102,6 +108,10 @@ impl Recent {
         }
     }
 
+    fn failed_share(self) -> f64 {
+        self.failed / (self.good + self.failed).max(1.0)
+    }
+
     fn per_s(self, sum: f64) -> f64 {
         sum / self.seconds.max(1.0)
     }
@@ -114,6 +124,10 @@ pub(crate) struct Pace {
     attempts: Attempts,
     short: Recent,
     long: Recent,
+    /// Like `long`, but begins again when the group has recovered.
+    judged: Recent,
+    /// When a job last failed for the first time, and the usual gap between such rounds.
+    new_failures: Option<(Instant, u64)>,
     /// Three times, in this order: since when jobs are open and none was done, since when jobs have been waiting, and since
     /// when jobs could start and none did.
     stalled_since: Instant,
@@ -122,6 +136,8 @@ pub(crate) struct Pace {
     /// The first failure after the last success, with the sums before it.
     failing: Option<(Instant, Attempts)>,
     last_failure: Option<Instant>,
+    /// The successes in the rounds after `last_failure`.
+    good_in_a_row: u64,
     /// The oldest delivery, and when it was first seen.
     running: Option<(u64, Instant)>,
     /// The longest of the recent means of the timed attempts.
@@ -159,11 +175,14 @@ impl Pace {
             attempts,
             short: Recent::default(),
             long: Recent::default(),
+            judged: Recent::default(),
+            new_failures: None,
             stalled_since: at,
             waiting_since: at,
             idle_since: at,
             failing: None,
             last_failure: None,
+            good_in_a_row: 0,
             running: None,
             usual_ms: None,
             oldest: None,
@@ -192,7 +211,7 @@ impl Pace {
             cancelled: 0,
             ..facts.counts
         };
-        let (attempts, good_per_s) = (self.long.good + self.long.failed, self.long.per_s(self.long.good));
+        let good_per_s = self.long.per_s(self.long.good);
         let most_failed = facts.signs.most_failed.filter(|(_, failures)| *failures > 0);
         let mut progress = Progress {
             counts,
@@ -202,7 +221,7 @@ impl Pace {
             lacks_worker_for_steps: facts.lacks_worker_for_steps,
             done_per_s: self.short.per_s(self.short.done),
             failed_per_s: self.short.per_s(self.short.failed),
-            failed_share: self.long.failed / attempts.max(1.0),
+            failed_share: self.judged.failed_share(),
             stalled_ms: ms(self.stalled_since, now),
             failing_ms: self.failing.map_or(0, |(first, _)| ms(first, now)),
             timeouts: self.streak().timed_out,
@@ -238,6 +257,7 @@ impl Pace {
         (self.at, self.attempts) = (now, facts.signs.attempts);
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
+        self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
         // If the group had no jobs in the last round, they may have arrived just now. So its timers start now, too.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
@@ -251,7 +271,29 @@ impl Pace {
             *since = if ends { now } else { *since };
         }
         self.last_failure = (new.failed > 0).then_some(now).or(self.last_failure);
-        if new.done + new.slept > 0 || (!is_open && !self.fails_lately(now)) {
+        self.good_in_a_row = if new.failed > 0 {
+            0
+        } else {
+            self.good_in_a_row + new.done + new.slept
+        };
+        if self.good_in_a_row >= RECOVERED && self.judged.failed_share() >= UNRELIABLE_SHARE {
+            self.judged = Recent {
+                good: self.good_in_a_row as f64,
+                ..Recent::default()
+            };
+        }
+        if new.first_failed > 0 {
+            let earlier = self.new_failures.filter(|(last, _)| ms(*last, now) < LONG_MS);
+            self.new_failures = Some((
+                now,
+                earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms(last, now)) / 4),
+            ));
+        }
+        // Where each job dies at its first attempt, a streak has only dead jobs to show.
+        let goes_on = has_failed_job(facts)
+            || self.has_failed_within(self.calm_ms(), now)
+            || (facts.counts.dead > 0 && (facts.counts.running > 0 || self.has_failed_within(LONG_MS, now)));
+        if new.done + new.slept > 0 || !goes_on {
             self.failing = None;
         } else if new.failed > 0 {
             self.failing.get_or_insert((now, before));
@@ -278,8 +320,12 @@ impl Pace {
         });
     }
 
-    fn fails_lately(&self, now: Instant) -> bool {
-        self.last_failure.is_some_and(|last| ms(last, now) < LONG_MS)
+    fn calm_ms(&self) -> u64 {
+        (CALM_GAPS * self.new_failures.map_or(0, |(_, gap_ms)| gap_ms)).clamp(CALM_MS, LONG_MS)
+    }
+
+    fn has_failed_within(&self, period_ms: u64, now: Instant) -> bool {
+        self.last_failure.is_some_and(|last| ms(last, now) < period_ms)
     }
 
     /// Returns the attempts since the last success, if one of them has failed.
@@ -312,9 +358,16 @@ impl Pace {
             && open(counts) + counts.dead > 0;
         let is_unreliable = !fails
             && self.long.good > 0.0
-            && self.long.first_failed >= UNRELIABLE_JOBS
+            && self.judged.first_failed >= UNRELIABLE_JOBS
             && progress.failed_share >= UNRELIABLE_SHARE
-            && self.fails_lately(now);
+            && self.has_failed_within(
+                if has_failed_job(facts) {
+                    LONG_MS
+                } else {
+                    self.calm_ms()
+                },
+                now,
+            );
         let is_explained = has_no_worker || hangs || fails || is_parked;
         let stands = !is_explained
             && (counts.waiting > 0 && counts.running == 0 && facts.held_by.is_none())
@@ -352,6 +405,11 @@ impl Pace {
 
 pub(crate) fn open(counts: &JobCounts) -> u64 {
     counts.waiting + counts.running + counts.retrying
+}
+
+/// Returns whether a job that has failed is still open.
+fn has_failed_job(facts: &Facts) -> bool {
+    facts.counts.retrying > 0 || facts.signs.most_failed.is_some_and(|(_, failures)| failures > 0)
 }
 
 /// Returns whether a worker could start a job now, as far as the counts tell.

@@ -139,6 +139,11 @@ fn attempt(attempt: &Attempt) -> String {
             attempt.worker
         )),
         attempt
+            .worker_host
+            .as_ref()
+            .filter(|host| !attempt.worker.starts_with(&format!("{host}:")))
+            .map(|host| format!(" on {host}")),
+        attempt
             .worker_version
             .as_ref()
             .map(|version| format!(", version {version}")),

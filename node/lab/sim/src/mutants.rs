@@ -162,6 +162,8 @@ pub enum Broken {
     PriorityIgnored,
     /// The record of a job does not learn that an attempt has failed.
     RecordMissesFailure,
+    /// The figures by name leave out the failed attempts.
+    FiguresMissFailure,
     /// The replacement of a running job does not wait for its end.
     SuccessorNotHeld,
     /// The replacement of a running job still waits after its end.
@@ -186,6 +188,16 @@ pub enum Broken {
     ChildrenOutliveParent,
     /// The values of steps stay when their job is removed.
     StepsOutliveJob,
+    /// A repeated record of a restore is applied again.
+    RestoreNotFenced,
+    /// A restored job lacks its result and its errors.
+    RestoreDropsNotes,
+    /// A restored group has only the last piece of its pending jobs.
+    RestoreDropsPending,
+    /// A restore that is given up leaves its records behind.
+    AbortedRestoreStays,
+    /// A checkpoint omits the unfinished restores.
+    RestoresNotInCheckpoint,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.
@@ -234,6 +246,7 @@ impl Broken {
             | Self::HungDiskUnnoticed
             | Self::HungLeaderStays
             | Self::RecordMissesFailure
+            | Self::FiguresMissFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
             | Self::StartUndoesOperator
@@ -302,6 +315,11 @@ impl Broken {
             | Self::NoRoomToClean
             | Self::FullDiskStopsClock
             | Self::ResultWaitsForRoom
+            | Self::RestoreNotFenced
+            | Self::RestoreDropsNotes
+            | Self::RestoreDropsPending
+            | Self::AbortedRestoreStays
+            | Self::RestoresNotInCheckpoint
             | Self::StarvedQueueIgnored => return None,
         })
     }
@@ -340,6 +358,7 @@ impl Broken {
     fn choose_workload(self, settings: &mut Settings) {
         match self {
             Self::RecordMissesFailure
+            | Self::FiguresMissFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
             | Self::StartUndoesOperator
@@ -502,6 +521,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::NewLanesRepeatJobs) => Some(Mutant::NewLanesRepeatJobs),
         Some(Broken::PriorityIgnored) => Some(Mutant::PriorityIgnored),
         Some(Broken::RecordMissesFailure) => Some(Mutant::RecordMissesFailure),
+        Some(Broken::FiguresMissFailure) => Some(Mutant::FiguresMissFailure),
         Some(Broken::SuccessorNotHeld) => Some(Mutant::SuccessorNotHeld),
         Some(Broken::SuccessorNeverDue) => Some(Mutant::SuccessorNeverDue),
         Some(Broken::StartUndoesOperator) => Some(Mutant::StartUndoesOperator),
@@ -514,6 +534,11 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::DeletedChildNotCounted) => Some(Mutant::DeletedChildNotCounted),
         Some(Broken::ChildrenOutliveParent) => Some(Mutant::ChildrenOutliveParent),
         Some(Broken::StepsOutliveJob) => Some(Mutant::StepsOutliveJob),
+        Some(Broken::RestoreNotFenced) => Some(Mutant::RestoreNotFenced),
+        Some(Broken::RestoreDropsNotes) => Some(Mutant::RestoreDropsNotes),
+        Some(Broken::RestoreDropsPending) => Some(Mutant::RestoreDropsPending),
+        Some(Broken::AbortedRestoreStays) => Some(Mutant::AbortedRestoreStays),
+        Some(Broken::RestoresNotInCheckpoint) => Some(Mutant::RestoresNotInCheckpoint),
         Some(Broken::WaitMissesEnd) => Some(Mutant::WaitMissesEnd),
         Some(Broken::NotesMatchPatterns) => Some(Mutant::NotesMatchPatterns),
         Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),

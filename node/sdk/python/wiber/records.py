@@ -22,6 +22,7 @@ class Attempt(TypedDict):
     attempt: int
     worker: str
     worker_version: str | None
+    worker_host: str | None
     started_ms: int
     #: `None` while the attempt runs, like `outcome`.
     ended_ms: int | None

@@ -71,6 +71,7 @@ class Shift:
             escaped(worker.name or f"{socket.gethostname()[:64]}:{os.getpid()}", "a name"),
             *(f"--schedule {escaped(name, 'a name')}" for name in self.crons),
             version=escaped(worker.version, "a version"),
+            host=escaped(socket.gethostname()[:64] or None, "a host"),
             steps=True,
         )
         self.ended = threads.submit(self._run())

@@ -35,6 +35,7 @@ export interface Attempt {
   attempt: number;
   worker: string;
   workerVersion?: string;
+  workerHost?: string;
   startedMs: number;
   /** `null` while the attempt runs, like `outcome`. */
   endedMs: number | null;

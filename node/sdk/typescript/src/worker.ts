@@ -123,6 +123,7 @@ export class Worker<Data = unknown, Result = unknown> {
     const declared = [...this.#schedules.keys()].map((schedule) => option("schedule", required(schedule, "a name")));
     this.#introduction = line(["WORKER", required(workerName, "a name") + declared.join("")], {
       version: escaped(label(version, "a version"), "a version"),
+      host: escaped(os.hostname().slice(0, 64) || undefined, "a host"),
       steps: true,
     });
     this.#graceMs = milliseconds(graceMs);

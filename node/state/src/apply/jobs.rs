@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `jobs/enqueue.rs` | new jobs, duplicates and unique names |
 //! | `jobs/crashes.rs` | jobs that have died without an answer |
+//! | `jobs/figures.rs` | the figures for each name of job |
 //! | `jobs/notes.rs` | results and errors |
 //! | `jobs/steps.rs` | steps, waits, signals and progress |
 //! | `jobs/children.rs` | joins, and what the end of a parent does to its children |
@@ -15,6 +16,7 @@ mod check;
 mod children;
 mod crashes;
 mod enqueue;
+mod figures;
 mod notes;
 mod restore;
 mod steering;
@@ -33,7 +35,7 @@ pub use self::steps::fingerprint;
 use crate::{
     State,
     consumers::{JobEvent, Key, Report},
-    jobs::{Card, End, Register, Run, Signal, Slot, digest},
+    jobs::{Card, End, Register, Run, Sighting, Signal, Slot, digest},
     mutant::{self, Mutant},
 };
 
@@ -80,23 +82,31 @@ impl State {
                 attempt,
                 ref worker,
                 ref address,
+                due,
+                joined_ms,
             } => {
                 let name = worker
                     .as_ref()
                     .map(|worker| worker.name.as_str())
                     .or(address.as_deref());
                 let version = worker.as_ref().and_then(|worker| worker.version.as_deref());
-                let [worker, version] = [name, version].map(|text| self.jobs.labels.acquire(text));
-                self.start_run(
+                let host = worker.as_ref().and_then(|worker| worker.host.as_deref());
+                let member_ms = joined_ms.map(|ms| self.clock_ms.saturating_sub(ms));
+                let seen = version.map(|version| Sighting { version, member_ms });
+                let [worker, version, host] =
+                    [name, version, host].map(|text| self.jobs.labels.acquire(text));
+                let card = self.start_run(
                     number,
                     slot,
                     Run {
                         attempt,
                         worker,
                         version,
+                        host,
                         ..Run::default()
                     },
                 );
+                self.count_start(number, &card, due, seen);
             }
             JobEvent::Unsent => {
                 let mut unsent = None;
@@ -105,19 +115,27 @@ impl State {
                     .edit(number, slot, |card| unsent = card.runs.pop());
                 self.forget_run(unsent);
             }
-            JobEvent::AttemptEnded(_) if mutant::is_broken(Mutant::RecordMissesFailure) => {}
+            JobEvent::AttemptEnded(outcome) if mutant::is_broken(Mutant::RecordMissesFailure) => {
+                self.count_end(number, &Card::default(), Some((outcome, 0)), false);
+            }
             JobEvent::AttemptEnded(outcome) => {
-                _ = self
+                let mut run = None;
+                if let Some(card) = self
                     .jobs
                     .cards
-                    .edit(number, slot, |card| card.end_run(outcome, date_ms));
+                    .edit(number, slot, |card| run = card.end_run(outcome, date_ms))
+                {
+                    self.count_end(number, &card, run, false);
+                }
             }
-            JobEvent::Doomed => self.set_end(number, slot, JobState::Cancelled, |_| {}),
+            JobEvent::Doomed => _ = self.set_end(number, slot, JobState::Cancelled, |_| {}),
             JobEvent::Dead { letter } => {
-                self.set_end(number, slot, JobState::Dead, |card| {
-                    card.end_run(AttemptOutcome::WorkerLost, date_ms);
+                let mut run = None;
+                let card = self.set_end(number, slot, JobState::Dead, |card| {
+                    run = card.end_run(AttemptOutcome::WorkerLost, date_ms);
                     card.letter = Some(letter);
                 });
+                self.count_end(number, &card, run, false);
                 self.note_crash(number, slot);
             }
             JobEvent::Ended(state) => self.end_job(number, slot, state),
@@ -147,10 +165,10 @@ impl State {
             })
     }
 
-    fn start_run(&mut self, number: u64, slot: Slot, run: Run) {
-        let (date_ms, mut oldest) = (self.now().date_ms, None);
+    fn start_run(&mut self, number: u64, slot: Slot, run: Run) -> Card {
+        let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
-            card.end_run(AttemptOutcome::WorkerLost, date_ms);
+            lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
             // Trim before adding the attempt. It may be withdrawn as unsent, and must not have displaced an older attempt
             // then.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
@@ -160,10 +178,12 @@ impl State {
             });
         });
         self.forget_run(oldest);
+        self.count_end(number, &card, lost, false);
         if card.end.is_some() {
             self.reopen(number, slot);
         }
         self.check_start(number, slot.number(), &card);
+        card
     }
 
     /// Takes back a delivery that only the card shows to be wrong. No node sends a job before the end of its entry.
@@ -185,6 +205,7 @@ impl State {
         if let Some(run) = run {
             self.jobs.labels.release(run.worker);
             self.jobs.labels.release(run.version);
+            self.jobs.labels.release(run.host);
             self.jobs.unused_notes.extend(run.error);
         }
     }
@@ -213,15 +234,26 @@ impl State {
         } else {
             AttemptOutcome::Stopped
         };
-        self.set_end(number, slot, state, |card| {
-            card.end_run(outcome, date_ms);
+        let (mut run, mut is_new) = (None, false);
+        let card = self.set_end(number, slot, state, |card| {
+            (run, is_new) = (card.end_run(outcome, date_ms), card.state() != Some(state));
             card.claim = None;
         });
+        self.count_end(number, &card, run, is_new && state == JobState::Done);
+        if is_new && slot.offset().is_none() {
+            self.jobs.edit(number, |register| register.cancelled_delayed += 1);
+        }
     }
 
     /// Records the end of a job on its card. All kinds of end use this function, and `change` makes the edits specific to one
     /// kind.
-    fn set_end(&mut self, number: u64, slot: Slot, state: JobState, change: impl Fn(&mut Card)) {
+    fn set_end(
+        &mut self,
+        number: u64,
+        slot: Slot,
+        state: JobState,
+        mut change: impl FnMut(&mut Card),
+    ) -> Card {
         let (now, register) = (self.now(), self.jobs.register(number));
         let (queue, mut name, mut earlier) = (register.queue.clone(), None, None);
         let key = slot
@@ -263,6 +295,7 @@ impl State {
             self.jobs.discard_steps(number, slot);
         }
         self.job_has_ended(&queue, slot, &card);
+        card
     }
 
     /// Reports the end of a job to the schedules, and to the clients that wait for the job.

@@ -55,6 +55,7 @@ pub(crate) struct Run {
     pub attempt: u64,
     pub worker: Label,
     pub version: Label,
+    pub host: Label,
     pub start_ms: u64,
     /// The outcome and the duration.
     pub end: Option<(AttemptOutcome, u64)>,
@@ -114,7 +115,7 @@ pub(crate) struct Claim {
 wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
-    struct Run { attempt, worker, version, start_ms, end, error }
+    struct Run { attempt, worker, version, host, start_ms, end, error }
     struct End { state, clock_ms, date_ms, result, key, successor, crash }
     struct Crash { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom }
@@ -228,19 +229,26 @@ impl Card {
     }
 
     /// Ends the last attempt. A worker's own answer also corrects an earlier end, because a receipt outlives its timeout.
-    pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) {
+    /// Returns the outcome and the duration, if the attempt had not ended before.
+    pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) -> Option<(AttemptOutcome, u64)> {
         use AttemptOutcome::{Stopped, TimedOut, WorkerLost};
         let (now_ms, is_answer) = (
             self.since_enqueue(date_ms),
             !matches!(outcome, TimedOut | WorkerLost | Stopped),
         );
-        if let Some(run) = self.runs.last_mut().filter(|run| is_answer || run.end.is_none()) {
-            run.end = Some((outcome, now_ms.saturating_sub(run.start_ms)));
-        }
+        let run = self
+            .runs
+            .last_mut()
+            .filter(|run| is_answer || run.end.is_none())?;
+        let end = (outcome, now_ms.saturating_sub(run.start_ms));
+        run.end.replace(end).is_none().then_some(end)
     }
 
     pub(super) fn labels(&self) -> impl Iterator<Item = Label> {
-        let workers = self.runs.iter().flat_map(|run| [run.worker, run.version]);
+        let workers = self
+            .runs
+            .iter()
+            .flat_map(|run| [run.worker, run.version, run.host]);
         let of_steps = self.steps.iter().map(|step| step.name);
         workers
             .chain([self.name, self.user])

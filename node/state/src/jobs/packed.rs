@@ -93,7 +93,7 @@ impl Card {
         let workers = self
             .runs
             .iter_mut()
-            .flat_map(|run| [&mut run.worker, &mut run.version]);
+            .flat_map(|run| [&mut run.worker, &mut run.version, &mut run.host]);
         workers
             .chain([&mut self.name, &mut self.user])
             .chain(self.steps.iter_mut().map(|step| &mut step.name))

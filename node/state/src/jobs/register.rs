@@ -19,6 +19,8 @@ pub(crate) struct Register {
     pub first_offset: u64,
     /// The number for the next delayed job.
     pub next_delayed: u64,
+    /// The number of jobs that were cancelled while they were delayed.
+    pub cancelled_delayed: u64,
     /// The topic's first offset when its deletions were last followed.
     pub start: u64,
     /// The offset below which the queue was purged, and the replicated clock at that time.
@@ -41,7 +43,7 @@ pub(crate) struct Register {
 
 wire! { Compact:
     struct Register {
-        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, is_arriving, code, unreviewed, adopts_after, has_lost_letters,
+        queue, dead_topic, first_offset, next_delayed, cancelled_delayed, start, purged, early, is_closed, is_arriving, code, unreviewed, adopts_after, has_lost_letters,
     }
 }
 

@@ -53,6 +53,7 @@ fn each_broken_invariant_is_named() {
         Lanes,
         Consumers,
         Cards,
+        Figures,
         Streams,
         LeaderTasks,
         Sweeps,

@@ -1,5 +1,6 @@
 //! Tests the records of jobs. After each entry, the state is checked and replaced by its restored snapshot.
 
+mod figures;
 mod keeping;
 mod programs;
 mod steps;

@@ -143,3 +143,46 @@ fn a_dismissal_hides_only_its_harms() {
     });
     assert_eq!(harms, [Harm::Dead]);
 }
+
+#[test]
+fn failures_are_over_when_their_jobs_have_succeeded_or_many_others_do() {
+    let after_outage = |retrying, done| {
+        harms_after(10, move |at, facts| match at {
+            1 => {
+                facts.counts.retrying = 15;
+                work(facts, 0, 15, 13);
+            }
+            5 => {
+                facts.counts.retrying = retrying;
+                work(facts, done, 0, 0);
+            }
+            _ => {}
+        })
+    };
+    assert_eq!(after_outage(0, 15), []);
+    assert_eq!(after_outage(15, 30), []);
+    assert_eq!(after_outage(10, 5), [Harm::Unreliable]);
+}
+
+#[test]
+fn failures_and_timeouts_of_cancelled_jobs_are_not_blamed_on_the_next_job() {
+    for timed_out in [0, 5] {
+        let harms = harms_after(50, |at, facts| {
+            (facts.counts.retrying, facts.counts.running) = if at < 40 { (5, 0) } else { (0, 1) };
+            facts.signs.attempts.timed_out = timed_out;
+            work(facts, 0, if at == 1 { 5 } else { 0 }, 0);
+        });
+        assert_eq!(harms, [], "{timed_out}");
+    }
+}
+
+#[test]
+fn steady_failures_show_between_two_of_them_and_soon_after_a_lucky_run() {
+    let seldom = harms_after(119, |at, facts| {
+        work(facts, (at % 5 == 1).into(), (at % 10 == 0).into(), 0)
+    });
+    let lucky = harms_after(230, |at, facts| {
+        work(facts, 3, (!(190..198).contains(&at)).into(), 0)
+    });
+    assert_eq!([seldom, lucky], [[Harm::Unreliable]; 2]);
+}

@@ -15,7 +15,7 @@ async fn a_child_needs_the_rights_of_its_queue_and_a_signal_those_of_its_job() {
     cluster.start_node(0);
     cluster.wait_until_ready();
     let mut connections = std::collections::BTreeMap::new();
-    for user in ["admin", "support", "billing", "shop"] {
+    for user in ["admin", "support", "billing", "shop", "metrics"] {
         let connector = cluster.stranger().login(cluster.credentials(user));
         connections.insert(
             user,
@@ -35,6 +35,11 @@ async fn a_child_needs_the_rights_of_its_queue_and_a_signal_those_of_its_job() {
         ("admin", "ENQUEUE orders.eu 1 --id a\nx", "OK"),
         ("support", "WORKER w --steps", "OK"),
         ("support", "PULL orders.eu workers --wait 20000", "OK pulled 1"),
+        ("support", "WORKERS", r#""id":"a""#),
+        ("support", "FIGURES", r#""queue":"orders.eu""#),
+        ("shop", "WORKERS", r#""workers":[]"#),
+        ("shop", "FIGURES", r#""queues":[]"#),
+        ("metrics", "WORKERS", r#""jobs":[]"#),
         (
             "support",
             "STEP orders.eu 0 $R --join j --with 2\n\nENQUEUE parts 1\ny\nENQUEUE wages 1\nx",

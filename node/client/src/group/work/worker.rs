@@ -172,6 +172,7 @@ impl Worker {
             .take()
             .unwrap_or_else(|| self.group.client.inner.outside.worker_name());
         info.version = self.version.take();
+        info.host = self.group.client.inner.outside.host_name();
         let client = self.group.client.as_worker(info)?;
         self.setup.start.get_or_insert(SubscribeStart::Beginning);
         let backoff_ms = tokio::select! {

@@ -319,6 +319,11 @@ fn a_failure_that_a_record_misses_is_detected() {
 }
 
 #[test]
+fn a_failure_that_the_figures_miss_is_detected() {
+    is_detected_as(Broken::FiguresMissFailure, "the figures by name differ");
+}
+
+#[test]
 fn a_successor_beside_its_running_job_is_detected() {
     is_detected_as(Broken::SuccessorNotHeld, "two jobs of a unique name may run");
 }

@@ -36,7 +36,8 @@ pub struct Holder {
     pub(crate) address: Option<Arc<str>>,
     /// What the worker of a queue has said about itself, from log format 5 on.
     pub worker: Option<Arc<WorkerInfo>>,
-    pub(crate) joined_ms: u64,
+    /// By the replicated clock.
+    pub joined_ms: u64,
     /// From log format 4 on, this is 0 for a member that drains.
     pub(crate) max_in_flight: u64,
     /// How many more records the holder may receive.
@@ -103,6 +104,18 @@ impl Holder {
             extends: joiner.extends,
             ..Self::default()
         }
+    }
+
+    /// Returns the worker's name as the attempts of its jobs show it.
+    pub fn name(&self) -> &str {
+        let own = self.worker.as_ref().map(|worker| worker.name.as_str());
+        own.or(self.address.as_deref())
+            .or(self.node.as_deref())
+            .unwrap_or("pull")
+    }
+
+    pub fn running(&self) -> u64 {
+        self.held.len() as u64
     }
 
     pub fn knows_steps(&self) -> bool {

@@ -32,6 +32,9 @@ pub(crate) enum JobEvent {
         attempt: u64,
         worker: Option<Arc<WorkerInfo>>,
         address: Option<Arc<str>>,
+        due: DueSince,
+        /// When the member joined, by the replicated clock. `None` for a pull.
+        joined_ms: Option<u64>,
     },
     /// The last attempt has reached no worker.
     Unsent,
@@ -49,6 +52,17 @@ pub(crate) enum JobEvent {
     Unparked,
 }
 
+/// Since when a job that starts could have started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DueSince {
+    /// Since it got its offset.
+    Stored,
+    /// Since the end of its backoff, deferral or sleep.
+    ClockMs(u64),
+    /// It was redriven, or its last delivery has reached no worker.
+    Unknown,
+}
+
 impl JobEvent {
     /// Returns what a transition of `job` means for its record. `job` is `None` before the first delivery.
     pub(crate) fn of(transition: Transition<'_>, job: Option<&Pending>, holders: &Holders) -> Option<Self> {
@@ -59,6 +73,12 @@ impl JobEvent {
                     attempt: job.map_or(0, |job| job.attempts) + 1,
                     worker: holder.worker.clone(),
                     address: holder.address.as_ref().or(holder.node.as_ref()).cloned(),
+                    due: match job.map(|job| job.due_ms) {
+                        None => DueSince::Stored,
+                        Some(0) => DueSince::Unknown,
+                        Some(due_ms) => DueSince::ClockMs(due_ms),
+                    },
+                    joined_ms: holder.node.is_some().then_some(holder.joined_ms),
                 }
             }
             Transition::Unsent => Self::Unsent,

@@ -46,6 +46,11 @@ impl Consumer {
         self.holders.get(self.holders.number_of(token)?)
     }
 
+    /// Returns the members, and the pulls that still have jobs.
+    pub fn holders(&self) -> impl ExactSizeIterator<Item = &Holder> {
+        self.holders.iter().map(|(_, holder)| holder)
+    }
+
     pub fn members(&self) -> impl Iterator<Item = &Holder> {
         self.holders.members().map(|(_, member)| member)
     }

@@ -185,5 +185,6 @@ fn an_ended_job_takes_little_beyond_its_id() {
     for _ in 0..63 {
         case.run(Verdict::Ack);
     }
-    assert!((20..=67).contains(&(case.state.jobs.encoded_bytes() / 63)));
+    let bytes = case.state.jobs.encoded_bytes() - case.state.jobs.figures.bytes() as u64;
+    assert!((20..=68).contains(&(bytes / 63)), "{bytes}");
 }

@@ -491,3 +491,17 @@ fn each_limit_refuses_and_leaves_the_job_running() {
     );
     assert_eq!(case.states("s3 x"), "running -");
 }
+
+#[test]
+fn a_sleep_counts_neither_as_waiting_nor_as_running() {
+    let (mut case, receipt) = Case::with_parent();
+    case.wait(20);
+    case.join(receipt, "a").unwrap();
+    case.wait(3_600_000);
+    case.steer(Steering::Cancel, &["a"]);
+    case.wait(5);
+    let receipt = case.take();
+    case.wait(300);
+    case.answer(receipt, Verdict::Ack);
+    assert_eq!(case.figures(""), Some([1, 0, 2, 5, 2, 320]));
+}

@@ -69,6 +69,10 @@ impl Outside for SimulatedOutside {
         self.dice.word()
     }
 
+    fn host_name(&self) -> Option<String> {
+        None
+    }
+
     fn worker_name(&self) -> String {
         "simulated".to_owned()
     }

@@ -52,6 +52,7 @@ impl Clients {
     fn task_program(&self, kind: &str, number: u64) -> Program {
         let (mut program, mut worker) = (self.program(kind, number), WorkerInfo::default());
         worker.name.clone_from(&program.name);
+        (worker.version, worker.host) = (Some(number.to_string()), Some(kind.to_owned()));
         program.client = program
             .client
             .creating_queues(false)

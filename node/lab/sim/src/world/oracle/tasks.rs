@@ -5,6 +5,7 @@
 //! takes a job's state from the cards, which are what it checks. A job may leave the queue only for a cause in the log.
 
 mod answers;
+mod figures;
 mod programs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ pub(super) struct Tasks {
     index: u64,
     clients: answers::Reports,
     programs: programs::Programs,
+    figures: figures::Figures,
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +92,16 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
         let records = views
             .into_iter()
             .map(|(view, _)| (view.record, view.result, view.errors));
-        (state.ended_jobs(), records.collect::<Vec<_>>())
+        let records: Vec<_> = records.collect();
+        let date_ms = records
+            .first()
+            .and_then(|(newest, ..)| newest.enqueued_ms)
+            .unwrap_or(0);
+        let figures = (
+            state.figure_totals(TASKS),
+            state.figures(TASKS, date_ms.cast_unsigned()),
+        );
+        (state.ended_jobs(), records, figures)
     });
     if found != expected {
         world.fail(format!("{who} has other records of jobs than a node that never restarted: {found:?} instead of {expected:?}"));
@@ -120,7 +131,11 @@ impl Tasks {
                 }
             }
         }
-        if let Err(fault) = self.audit(world, state).and_then(|()| self.programs.audit(state)) {
+        if let Err(fault) = self
+            .audit(world, state)
+            .and_then(|()| self.programs.audit(state))
+            .and_then(|()| self.figures.audit(state))
+        {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
@@ -193,6 +208,8 @@ impl Tasks {
                 if *verdict == Verdict::Ack {
                     job.ends.insert(index, Some(JobStatus::Done));
                 }
+                let is_older = job.is_older;
+                self.figures.note(receipt, verdict, is_older, state);
             }
             PublishOutcome::TopicChanged { .. } if self.changes.insert(record.id.clone()) => {
                 self.remove(extras.topic_op == Some(TopicAction::Delete));
@@ -253,7 +270,7 @@ impl Tasks {
             }
         }
         if deletes {
-            (self.ids, self.programs) = Default::default();
+            (self.ids, self.programs, self.figures) = Default::default();
         }
     }
 

@@ -1,0 +1,183 @@
+//! Lists the workers of the queues, and the figures for each name of job.
+//!
+//! People need both most during an outage. So a node that cannot confirm that it is current answers anyway, and says so.
+
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+
+use tokio::time::timeout;
+use wiber_protocol::{
+    job::{
+        Figures, JOBS_FORMAT, ListedWorker, MAX_LISTED_RUNNING, MAX_LISTED_WORKERS, WorkerList, WorkerQueue,
+    },
+    rpc::PublishOutcome,
+};
+use wiber_state::{Holder, Key};
+
+use super::{AccessError, Session};
+use crate::{
+    budget::output::Account, platform::pauses::share_thread, refusal::GroupRefusal, replica::Replica,
+};
+
+/// How long a request waits for a majority.
+const CONFIRMATION: Duration = Duration::from_millis(500);
+/// About this many consumers and holders are visited under one lock of the state.
+const STEP: usize = 512;
+/// A page of figures takes no further queue once it has this many names.
+const PAGE_NAMES: usize = 32;
+
+/// The holders to list: each with its group, its token and the number of its jobs.
+type Seats = Vec<(Key, u64, u64)>;
+
+impl Session {
+    /// Lists the workers of the queues that the user may see. Their jobs need the right to read the queue.
+    pub async fn workers(
+        &self,
+        queue: Option<&str>,
+        name: Option<&str>,
+        account: &Arc<Account>,
+    ) -> Result<WorkerList, AccessError> {
+        let (replica, is_stale) = self.newest_replica().await?;
+        let _room = account.room_for_answer(0).await;
+        let (mut seats, left_out) = self.seats(&replica, queue, name).await;
+        // Holders with few jobs go first, and leave the rest of their share to the others.
+        seats.sort_by_key(|(.., running)| *running);
+        let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
+        for (at, (key, token, _)) in seats.iter().enumerate() {
+            share_thread().await;
+            let share = self
+                .check_reader(&key.topic)
+                .map_or(0, |()| places / (seats.len() - at));
+            let (date_ms, state) = (self.now_us() / 1_000, replica.state.read());
+            let Some(holder) = state.consumers.get(key).and_then(|group| group.holder(*token)) else {
+                continue;
+            };
+            let age_ms = replica
+                .deliveries
+                .clock_ms(state.clock_ms)
+                .saturating_sub(holder.joined_ms);
+            let new = described(holder, date_ms.saturating_sub_unsigned(age_ms));
+            let (identity, since_ms) = (
+                (new.name.clone(), new.host.clone(), new.version.clone()),
+                new.since_ms,
+            );
+            let worker = workers.entry(identity).or_insert(new);
+            worker.since_ms = worker.since_ms.min(since_ms);
+            add_seat(&mut worker.queues, &key.topic, holder);
+            for job in state.running_jobs(key, holder).take(share) {
+                worker.jobs.push(job);
+                places -= 1;
+            }
+        }
+        let mut list = WorkerList::default();
+        (list.at_ms, list.stale, list.left_out) = (self.now_us() / 1_000, is_stale, left_out);
+        list.workers = workers.into_values().collect();
+        for worker in &mut list.workers {
+            worker.jobs.sort_by_key(|job| job.started_ms);
+        }
+        Ok(list)
+    }
+
+    /// Finds the requested holders, and counts those beyond [`MAX_LISTED_WORKERS`].
+    async fn seats(&self, replica: &Replica, queue: Option<&str>, name: Option<&str>) -> (Seats, u64) {
+        let (mut seats, mut left_out) = (Seats::new(), 0);
+        let mut next = Some(Key::queue(queue.unwrap_or_default()));
+        while let Some(first) = next.take() {
+            share_thread().await;
+            let (state, mut visits) = (replica.state.read(), 0);
+            let consumers = state.consumers.starting_at(Bound::Included(&first));
+            for (key, group) in consumers.take_while(|(key, _)| queue.is_none() || **key == first) {
+                if visits >= STEP {
+                    next = Some(key.clone());
+                    break;
+                }
+                visits += 1;
+                if !key.is_queue() || !self.rights.lists(&key.topic) {
+                    continue;
+                }
+                visits += group.holders().len();
+                for holder in group
+                    .holders()
+                    .filter(|holder| name.is_none_or(|name| name == holder.name()))
+                {
+                    if seats.len() < MAX_LISTED_WORKERS {
+                        seats.push((key.clone(), holder.token, holder.running()));
+                    } else {
+                        left_out += 1;
+                    }
+                }
+            }
+        }
+        (seats, left_out)
+    }
+
+    /// Returns the figures of `queue`, or a page of the queues behind `after` that the user may read.
+    pub async fn figures(
+        &self,
+        queue: Option<&str>,
+        after: Option<&str>,
+        account: &Arc<Account>,
+    ) -> Result<Figures, GroupRefusal> {
+        queue.map_or(Ok(()), |queue| self.check_reader(queue))?;
+        let (replica, is_stale) = self.newest_replica().await?;
+        if replica.log_format.current() < JOBS_FORMAT {
+            return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)));
+        }
+        let _room = account.room_for_answer(0).await;
+        let (mut page, mut names) = (Figures::default(), 0);
+        (page.at_ms, page.stale) = (self.now_us() / 1_000, is_stale);
+        let mut queues = replica.state.read().queues_with_figures();
+        queues.retain(|name| {
+            Some(&**name) > after
+                && queue.is_none_or(|queue| *queue == **name)
+                && self.check_reader(name).is_ok()
+        });
+        let state = replica.state.read();
+        page.full = state.are_figures_full();
+        for queue in queues {
+            if names >= PAGE_NAMES {
+                page.next_after = page.queues.last().map(|last| last.queue.clone());
+                break;
+            }
+            if let Some(figures) = state.figures(&queue, page.at_ms.cast_unsigned()) {
+                names += figures.names.len();
+                page.queues.push(figures);
+            }
+        }
+        Ok(page)
+    }
+
+    /// Returns the replica, and whether it may be out of date.
+    async fn newest_replica(&self) -> Result<(Arc<Replica>, bool), AccessError> {
+        let replica = self.broker.serving()?;
+        let is_current = matches!(
+            timeout(CONFIRMATION, replica.await_read_index()).await,
+            Ok(Ok(()))
+        );
+        Ok((replica, !is_current))
+    }
+}
+
+fn described(holder: &Holder, since_ms: i64) -> ListedWorker {
+    let mut worker = ListedWorker::default();
+    (worker.name, worker.since_ms) = (holder.name().to_owned(), since_ms);
+    if let Some(info) = &holder.worker {
+        (worker.host, worker.version) = (info.host.clone(), info.version.clone());
+    }
+    worker
+}
+
+fn add_seat(queues: &mut Vec<WorkerQueue>, queue: &str, holder: &Holder) {
+    let at = queues
+        .binary_search_by(|seat| seat.queue.as_str().cmp(queue))
+        .unwrap_or_else(|at| {
+            queues.insert(at, WorkerQueue::default());
+            queue.clone_into(&mut queues[at].queue);
+            at
+        });
+    let seat = &mut queues[at];
+    seat.running += holder.running();
+    seat.silent |= holder.is_silent();
+    if holder.node.is_some() {
+        seat.capacity = Some(seat.capacity.unwrap_or(0) + holder.joiner().max_in_flight);
+    }
+}

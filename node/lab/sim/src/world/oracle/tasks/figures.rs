@@ -1,0 +1,46 @@
+//! Compares the figures of the tasks' queue with the answers that the log has accepted.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::{
+    job::{Bucket, JOBS_FORMAT},
+    work_op::{Receipt, Verdict},
+};
+use wiber_state::State;
+
+use crate::topic_names::TASKS;
+
+#[derive(Default)]
+pub(super) struct Figures {
+    /// The offsets of the done jobs.
+    done: BTreeSet<u64>,
+    /// The deliveries that workers have reported as failed. Timeouts and crashes are further failures.
+    failed: BTreeSet<u64>,
+}
+
+impl Figures {
+    /// An attempt of an `is_older` job may have begun before the figures did.
+    pub(super) fn note(&mut self, receipt: Receipt, verdict: &Verdict, is_older: bool, state: &State) {
+        match verdict {
+            Verdict::Ack if state.log_format() >= JOBS_FORMAT => _ = self.done.insert(receipt.offset),
+            Verdict::Nack { .. } | Verdict::Reject { .. } if !is_older => {
+                _ = self.failed.insert(receipt.delivery);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn audit(&self, state: &State) -> Result<(), String> {
+        let mut sum = Bucket::default();
+        for (_, totals) in state.figure_totals(TASKS).unwrap_or_default().names {
+            sum.merge(&totals.all);
+        }
+        let (done, failed) = (self.done.len() as u64, self.failed.len() as u64);
+        if sum.done == done && sum.failed >= failed {
+            return Ok(());
+        }
+        Err(format!(
+            "the figures by name differ from {done} done jobs and at least {failed} failures: {sum:?}"
+        ))
+    }
+}

@@ -1,0 +1,70 @@
+//! The list of the queues' workers, with the jobs that they run. Times are milliseconds since the Unix epoch.
+
+use serde::{Deserialize, Serialize};
+
+/// A list describes at most this many memberships and pulls, and counts the others.
+pub const MAX_LISTED_WORKERS: usize = 1_000;
+/// The listed memberships and pulls share this many places for their jobs.
+pub const MAX_LISTED_RUNNING: usize = 2_000;
+
+/// The workers that are connected, or have pulled jobs and not answered yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct WorkerList {
+    pub at_ms: i64,
+    /// Whether the node could not confirm that it is current, for example without a majority.
+    pub stale: bool,
+    /// Sorted by name.
+    pub workers: Vec<ListedWorker>,
+    /// The number of memberships and pulls beyond the first 1,000. Ask for one queue or one worker to see them.
+    pub left_out: u64,
+}
+
+/// All memberships and pulls with the same name, host and version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ListedWorker {
+    /// The worker's name, or else its address, or `pull`, as in the attempts of a job.
+    pub name: String,
+    /// `null` unless the worker has told it, like `version`.
+    pub host: Option<String>,
+    pub version: Option<String>,
+    /// When its oldest membership or pull began.
+    pub since_ms: i64,
+    /// Sorted by name.
+    pub queues: Vec<WorkerQueue>,
+    /// The oldest first. If there are many, they are fewer than the queues' `running`. They need the right to read their queue.
+    pub jobs: Vec<RunningJob>,
+}
+
+/// What a worker does for one queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct WorkerQueue {
+    pub queue: String,
+    /// How many jobs it takes at once. It is 0 while the worker takes no more, and `null` if it pulls.
+    pub capacity: Option<u64>,
+    pub running: u64,
+    /// Whether a job has timed out since the worker's last answer.
+    pub silent: bool,
+}
+
+/// A job that a worker has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct RunningJob {
+    pub queue: String,
+    pub offset: u64,
+    /// `null` for a job that is older than its queue or than log format 5.
+    pub id: Option<String>,
+    pub serial: Option<u64>,
+    pub name: Option<String>,
+    /// From 1.
+    pub attempt: u64,
+    /// `null` if the attempt began before log format 5.
+    pub started_ms: Option<i64>,
+}

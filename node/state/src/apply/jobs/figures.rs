@@ -1,0 +1,68 @@
+//! Decides what the start and the end of an attempt add to the figures of its name (`jobs/figures.rs`).
+
+use wiber_protocol::job::{AttemptOutcome, Bucket, Durations};
+
+use crate::{
+    State,
+    consumers::{DueSince, Key},
+    jobs::{Card, Sighting, short_version},
+};
+
+impl State {
+    /// `card` already has the new attempt.
+    pub(super) fn count_start(
+        &mut self,
+        number: u64,
+        card: &Card,
+        due: DueSince,
+        seen: Option<Sighting<'_>>,
+    ) {
+        let (now, mut event) = (self.now(), Bucket::default());
+        let waited_ms = match (due, &card.runs[..]) {
+            (DueSince::Stored, [first]) if !card.id.is_empty() => Some(
+                first
+                    .start_ms
+                    .saturating_sub(card.release.map_or(0, |(_, ms)| ms)),
+            ),
+            (DueSince::ClockMs(due_ms), _) => Some(now.clock_ms.saturating_sub(due_ms)),
+            // A stored job gets here if it is older than its card, or its group was moved back.
+            (DueSince::Stored | DueSince::Unknown, _) => None,
+        };
+        event.waited = waited_ms.map(Durations::single).unwrap_or_default();
+        self.jobs.count(number, card, &event, now);
+        if let Some(seen) = seen {
+            let queue = self.jobs.register(number).queue.clone();
+            self.jobs.figures.note_version(number, seen, now, |version| {
+                self.consumers
+                    .get(&Key::queue(queue.clone()))
+                    .is_some_and(|group| {
+                        let mut versions = group
+                            .holders()
+                            .filter_map(|holder| holder.worker.as_ref()?.version.as_deref());
+                        versions.any(|other| short_version(other) == version)
+                    })
+            });
+        }
+    }
+
+    /// `run` is the result of [`Card::end_run`]. A job can be done without one, if its answer comes after the timeout.
+    pub(super) fn count_end(
+        &mut self,
+        number: u64,
+        card: &Card,
+        run: Option<(AttemptOutcome, u64)>,
+        is_done: bool,
+    ) {
+        use AttemptOutcome::{Done, Failed, Rejected, Slept, TimedOut, WorkerLost};
+        let mut event = Bucket::default();
+        event.done = is_done.into();
+        event.failed = matches!(run, Some((Failed | Rejected | TimedOut | WorkerLost, _))).into();
+        // The other attempts were cut short, so their durations say nothing about the handler.
+        if let Some((Done | Failed | Rejected | TimedOut | Slept, ms)) = run {
+            event.ran = Durations::single(ms);
+        }
+        if event != Bucket::default() {
+            self.jobs.count(number, card, &event, self.now());
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! A day of figures for each name of job, so that a person can see which jobs are slow, and since when.
+//!
+//! The cards cannot answer that: they go early, and there are millions. So each start and end of an attempt is added to the
+//! *row* of its queue and name. The rows are part of the state, which makes them the same on every node and lets them outlast a
+//! restart. No decision of `apply` depends on them.
+
+mod row;
+mod versions;
+
+use std::sync::Arc;
+
+use wiber_protocol::job::{Bucket, MAX_FIGURE_ROWS, MAX_NAMES, MAX_NAMES_OF_QUEUE};
+
+pub use self::row::{HISTOGRAM_BOUNDS_MS, NameTotals};
+pub(crate) use self::{
+    row::Row,
+    versions::{Sighting, Versions, short_version},
+};
+use crate::{
+    Invariant,
+    invariant::Checked,
+    journal::Journaled,
+    mutant::{self, Mutant},
+    now::Now,
+};
+
+/// A row goes after this time without a job. It is more than a day, so that a nightly job keeps its row.
+const IDLE_MS: u64 = 26 * 3_600_000;
+
+/// The number of a register, and a name. The name is empty for unnamed jobs, and `None` for the names that found no room.
+pub(crate) type RowKey = (u64, Option<Arc<str>>);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    pub(super) rows: Journaled<RowKey, Arc<Row>>,
+    /// Only a register with rows has these.
+    pub(super) versions: Journaled<u64, Arc<Versions>>,
+    /// A generous estimate of the encoded size.
+    bytes: usize,
+    /// No row is idle before this time of the replicated clock. It only saves searches, and may differ between nodes.
+    busy_until_ms: u64,
+}
+
+pub(super) fn row_bytes((_, name): &RowKey, row: &Row) -> usize {
+    name.as_deref().map_or(0, str::len) + row.bytes()
+}
+
+impl Figures {
+    pub(super) fn new(rows: Journaled<RowKey, Arc<Row>>, versions: Journaled<u64, Arc<Versions>>) -> Self {
+        let mut figures = Self {
+            rows,
+            versions,
+            ..Self::default()
+        };
+        figures.bytes = figures.measure();
+        figures
+    }
+
+    /// Adds an event to the row of a name. `event` has at most one duration of each kind.
+    pub(super) fn add(&mut self, number: u64, name: Arc<str>, event: &Bucket, now: Now) {
+        if event.failed > 0 && mutant::is_broken(Mutant::FiguresMissFailure) {
+            return;
+        }
+        let mut key = (number, Some(name));
+        if self.add_to_row(&key, event, now) {
+            return;
+        }
+        let names = self.rows_of(number).filter(|(name, _)| name.is_some()).count();
+        if self.rows.len() >= MAX_NAMES || names >= MAX_NAMES_OF_QUEUE {
+            key.1 = None;
+        }
+        if !self.is_full() && !self.rows.contains_key(&key) {
+            let row = Row::default();
+            self.bytes += row_bytes(&key, &row);
+            self.rows.insert(key.clone(), row.into());
+        }
+        self.add_to_row(&key, event, now);
+    }
+
+    /// Returns whether the row exists.
+    fn add_to_row(&mut self, key: &RowKey, event: &Bucket, now: Now) -> bool {
+        let growth = self.rows.edit(key, |row| {
+            let before = row.bytes();
+            Arc::make_mut(row).add(event, now);
+            row.bytes() - before
+        });
+        self.bytes += growth
+            .filter(|_| !mutant::breaks(Invariant::Figures))
+            .unwrap_or(0);
+        growth.is_some()
+    }
+
+    /// See [`Versions::note`].
+    pub(crate) fn note_version(
+        &mut self,
+        number: u64,
+        seen: Sighting<'_>,
+        now: Now,
+        is_present: impl Fn(&str) -> bool,
+    ) {
+        if !self.versions.contains_key(&number) && self.rows_of(number).next().is_some() {
+            self.versions.insert(number, Arc::default());
+        }
+        self.versions.edit(&number, |versions| {
+            self.bytes -= versions.bytes();
+            Arc::make_mut(versions).note(seen, now, is_present);
+            self.bytes += versions.bytes();
+        });
+    }
+
+    pub(crate) fn remove_idle(&mut self, clock_ms: u64) {
+        if clock_ms >= self.busy_until_ms {
+            self.remove(|_, row| row.active_ms.saturating_add(IDLE_MS) <= clock_ms);
+            let oldest_ms = self.rows.values().map(|row| row.active_ms).min();
+            self.busy_until_ms = oldest_ms.unwrap_or(clock_ms).saturating_add(IDLE_MS);
+        }
+    }
+
+    pub(super) fn remove_queue(&mut self, number: u64) {
+        if self.rows_of(number).next().is_some() {
+            self.remove(|of, _| of == number);
+        }
+    }
+
+    fn remove(&mut self, goes: impl Fn(u64, &Row) -> bool) {
+        let going = self.rows.iter().filter(|(key, row)| goes(key.0, row));
+        for key in going.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.bytes -= self.rows.remove(&key).map_or(0, |row| row_bytes(&key, &row));
+            if self.rows_of(key.0).next().is_none() {
+                self.bytes -= self
+                    .versions
+                    .remove(&key.0)
+                    .map_or(0, |versions| versions.bytes());
+            }
+        }
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&RowKey, &Arc<Row>)> {
+        self.rows.iter()
+    }
+
+    pub(crate) fn rows_of(&self, number: u64) -> impl Iterator<Item = (Option<&str>, &Row)> {
+        let rows = self.rows.range((number, None)..(number + 1, None));
+        rows.map(|((_, name), row)| (name.as_deref(), &**row))
+    }
+
+    pub(crate) fn versions_of(&self, number: u64) -> Option<&Versions> {
+        self.versions.get(&number).map(AsRef::as_ref)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.rows.len() >= MAX_FIGURE_ROWS
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn measure(&self) -> usize {
+        let of_rows = self.rows.iter().map(|(key, row)| row_bytes(key, row));
+        of_rows
+            .chain(self.versions.values().map(|versions| versions.bytes()))
+            .sum()
+    }
+
+    pub(super) fn check(&self, is_open: impl Fn(u64) -> bool) -> Checked {
+        let holds = self.bytes == self.measure()
+            && self.rows.len() <= MAX_FIGURE_ROWS
+            && self.rows.iter().all(|((number, _), row)| {
+                is_open(*number)
+                    && row.is_consistent()
+                    && row.active_ms.saturating_add(IDLE_MS) >= self.busy_until_ms
+            })
+            && self
+                .versions
+                .keys()
+                .all(|number| self.rows_of(*number).next().is_some());
+        Invariant::Figures.require(holds, &[])
+    }
+}
+
+#[cfg(test)]
+mod tests;

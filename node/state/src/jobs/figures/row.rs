@@ -1,0 +1,99 @@
+//! The figures of one name: three series of buckets for the dashboard, and sums that only grow for Prometheus.
+
+use wiber_protocol::{
+    codec::Compact,
+    job::{Bucket, FIGURE_SERIES},
+    wire,
+};
+
+use crate::now::Now;
+
+/// The upper bounds of the histograms' classes.
+pub const HISTOGRAM_BOUNDS_MS: [u64; 12] = [
+    10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000, 100_000, 300_000, 1_000_000, 3_600_000,
+];
+
+/// The sums since a row began.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NameTotals {
+    pub all: Bucket,
+    /// The number of durations in each class of [`HISTOGRAM_BOUNDS_MS`], up to the last class that has one.
+    pub waited: Vec<u64>,
+    pub ran: Vec<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Row {
+    /// The replicated clock at the last event.
+    pub(super) active_ms: u64,
+    /// Each is sorted by time. Here `at_ms` counts in bucket lengths, which keeps it short.
+    series: [Vec<Bucket>; 3],
+    pub totals: NameTotals,
+}
+
+wire! { Compact:
+    struct Row { active_ms, series, totals }
+    struct NameTotals { all, waited, ran }
+}
+
+impl Row {
+    pub(super) fn add(&mut self, event: &Bucket, now: Now) {
+        self.active_ms = now.clock_ms;
+        for (buckets, (length_ms, most)) in self.series.iter_mut().zip(FIGURE_SERIES) {
+            bucket_at(buckets, (now.date_ms / length_ms).cast_signed(), most).merge(event);
+        }
+        let NameTotals { all, waited, ran } = &mut self.totals;
+        all.merge(event);
+        for (classes, duration) in [(waited, event.waited), (ran, event.ran)] {
+            if duration.count > 0 {
+                let class = HISTOGRAM_BOUNDS_MS.partition_point(|bound| *bound < duration.sum_ms);
+                classes.resize(classes.len().max(class + 1), 0);
+                classes[class] += 1;
+            }
+        }
+    }
+
+    /// Returns the series that end at `date_ms`. They include the next bucket, because the clock of a reader can be a little behind.
+    pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {
+        std::array::from_fn(|at| {
+            let (length_ms, most) = FIGURE_SERIES[at];
+            let next = date_ms / length_ms + 1;
+            let mut buckets = self.series[at].clone();
+            buckets
+                .retain(|bucket| (next.saturating_sub(most)..=next).contains(&bucket.at_ms.cast_unsigned()));
+            for bucket in &mut buckets {
+                bucket.at_ms *= length_ms.cast_signed();
+            }
+            buckets
+        })
+    }
+
+    /// Returns a generous estimate of the encoded size. It never falls.
+    pub(super) fn bytes(&self) -> usize {
+        192 + 36 * self.series.iter().map(Vec::len).sum::<usize>()
+    }
+
+    pub(super) fn is_consistent(&self) -> bool {
+        let NameTotals { all, waited, ran } = &self.totals;
+        [waited, ran].map(|classes| classes.iter().sum::<u64>()) == [all.waited.count, all.ran.count]
+            && self.series.iter().zip(FIGURE_SERIES).all(|(buckets, (_, most))| {
+                buckets.len() as u64 <= most && buckets.is_sorted_by(|a, b| a.at_ms < b.at_ms)
+            })
+    }
+}
+
+/// Finds or adds a bucket. A full series loses only the bucket that is farthest away, so a clock that jumps does not wipe the day.
+fn bucket_at(buckets: &mut Vec<Bucket>, number: i64, most: u64) -> &mut Bucket {
+    if let Some(at) = buckets.iter().rposition(|bucket| bucket.at_ms == number) {
+        return &mut buckets[at];
+    }
+    if buckets.len() as u64 >= most {
+        let last = buckets.len() - 1;
+        let is_last_farther = buckets[last].at_ms - number > number - buckets[0].at_ms;
+        buckets.remove(if is_last_farther { last } else { 0 });
+    }
+    let at = buckets.partition_point(|bucket| bucket.at_ms < number);
+    buckets.insert(at, Bucket::default());
+    buckets[at].at_ms = number;
+    &mut buckets[at]
+}

@@ -1,0 +1,91 @@
+//! Answers what the workers of a queue run now, and how the jobs of each name have fared.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::job::{FIGURE_SERIES, NameFigures, QueueFigures, RunningJob};
+
+use crate::{
+    Holder, Key, State,
+    jobs::{NameTotals, Slot},
+};
+
+/// The sums of a queue for the metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueTotals {
+    pub queue: Arc<str>,
+    /// The version of the last deploy.
+    pub version: Option<String>,
+    /// The name is empty for unnamed jobs, and `None` for the names that have found no room.
+    pub names: Vec<(Option<String>, NameTotals)>,
+}
+
+impl State {
+    pub fn queues_with_figures(&self) -> BTreeSet<Arc<str>> {
+        let rows = self.jobs.figures.rows();
+        rows.map(|((number, _), _)| self.jobs.register(*number).queue.clone())
+            .collect()
+    }
+
+    /// Returns whether a further queue would get no figures.
+    pub fn are_figures_full(&self) -> bool {
+        self.jobs.figures.is_full()
+    }
+
+    /// Returns the figures of the day before `date_ms`, or `None` if the queue has none.
+    pub fn figures(&self, queue: &str, date_ms: u64) -> Option<QueueFigures> {
+        let (number, mut figures) = (self.jobs.number_of(queue)?, QueueFigures::default());
+        queue.clone_into(&mut figures.queue);
+        for (name, row) in self.jobs.figures.rows_of(number) {
+            let listed = figures.names.push_mut(NameFigures::default());
+            listed.name = name.filter(|name| !name.is_empty()).map(str::to_owned);
+            (listed.others, listed.series) = (name.is_none(), row.series(date_ms));
+        }
+        figures.names.retain(|listed| !listed.series[2].is_empty());
+        figures.names.sort_by_key(|listed| listed.others);
+        if let Some(versions) = self.jobs.figures.versions_of(number) {
+            let [.., (length_ms, count)] = FIGURE_SERIES;
+            figures.marks = versions.marks_since(date_ms.saturating_sub(length_ms * count));
+        }
+        (!figures.names.is_empty()).then_some(figures)
+    }
+
+    pub fn figure_totals(&self, queue: &str) -> Option<QueueTotals> {
+        let (number, figures) = (self.jobs.number_of(queue)?, &self.jobs.figures);
+        Some(QueueTotals {
+            queue: queue.into(),
+            version: figures
+                .versions_of(number)
+                .and_then(|of| of.current())
+                .map(str::to_owned),
+            names: figures
+                .rows_of(number)
+                .map(|(name, row)| (name.map(str::to_owned), row.totals.clone()))
+                .collect(),
+        })
+    }
+
+    /// Returns the jobs that a holder of the queue's group has, oldest first.
+    pub fn running_jobs<'a>(&'a self, key: &'a Key, holder: &'a Holder) -> impl Iterator<Item = RunningJob> {
+        let number = self.jobs.number_of(&key.topic);
+        let grants = self
+            .consumers
+            .get(key)
+            .into_iter()
+            .flat_map(|group| group.handouts(holder, 0));
+        grants.map(move |grant| {
+            let (slot, mut job) = (Slot::Offset(grant.offset), RunningJob::default());
+            (job.queue, job.offset, job.attempt) = (key.topic.to_string(), grant.offset, grant.attempt);
+            job.serial = number.map(|_| slot.serial());
+            if let Some(card) = number.and_then(|number| self.jobs.cards.get(number, slot)) {
+                job.serial = Some(card.serial(slot));
+                job.name = self.jobs.labels.text(card.name).map(str::to_owned);
+                job.started_ms = card
+                    .runs
+                    .last()
+                    .map(|run| (card.enqueued_ms + run.start_ms).cast_signed());
+                job.id = Some(card.id).filter(|id| !id.is_empty());
+            }
+            job
+        })
+    }
+}
