@@ -32,7 +32,7 @@ test("a record has each attempt with its worker and its whole error", { skip: is
   assert.deepEqual([state, data, result], ["done", [1], { name: "send mail" }]);
   assert(attempts[0]?.worker.endsWith(`:${process.pid}`) && attempts[0].errorKind === "NoStock");
   assert.deepEqual([attempts[1]?.worker, attempts[1]?.workerVersion], ["second one", "1.2"]);
-  assert.equal(`${attempts[1]?.workerHost}:${process.pid}`, attempts[0].worker);
+  assert.equal(`${attempts[1]?.workerHost}:${process.pid}`, attempts[0]?.worker);
   assert.equal((await queue.job("never").get()) ?? (await new Queue("none").job("never").state()), undefined);
 });
 
