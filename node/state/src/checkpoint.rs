@@ -115,7 +115,11 @@ impl Checkpoint {
         if self.log_format() >= REVOCATIONS_FORMAT {
             put_option(out, self.max_ended_jobs);
             self.revocations.put(out);
-            put!(out, self.restores);
+            if crate::mutant::is_broken(crate::mutant::Mutant::RestoresNotInCheckpoint) {
+                put!(out, Restores::default());
+            } else {
+                put!(out, self.restores);
+            }
         }
     }
 

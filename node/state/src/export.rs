@@ -12,14 +12,18 @@ use std::{
 
 use wiber_protocol::{
     ids::LogId,
-    jobs::{JobCounts, RESULTS_PREFIX},
+    jobs::{JobCounts, JobState, RESULTS_PREFIX},
     record::Batch,
     restore::RESTORE_FORMAT,
     upkeep::{ClusterLimits, Upkeep},
 };
 
 pub use self::records::{Address, Carrier};
-use crate::{Change, Consumer, Key, State, dead_letter_topic, jobs::Phase, restores::Stamp};
+use crate::{
+    Change, Consumer, Key, State, Topic, dead_letter_topic,
+    jobs::{Phase, Slot},
+    restores::Stamp,
+};
 
 /// Some topics of a backup, with their dead letters and released results.
 pub struct Export {
@@ -85,6 +89,17 @@ impl State {
         );
     }
 
+    /// Makes the done records whose `keep_done` is over due now. They wait for a full second of the clock, so it would otherwise
+    /// depend on the receiving cluster's clock whether they come back.
+    fn review_done(&mut self, name: &Arc<str>) {
+        if self.topics.existing(name).is_some_and(Topic::deletes_done) {
+            self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
+        }
+        if let Some(number) = self.jobs.number_of(name) {
+            self.jobs.edit(number, |register| register.review(0..u64::MAX));
+        }
+    }
+
     /// Does the work that a leader would do without letting time pass.
     fn catch_up(&mut self) {
         loop {
@@ -139,6 +154,9 @@ impl Export {
         }
         export.state.catch_up();
         export.state.add_entry(&Change::Upkeep(Upkeep::Gap(gap_ms)));
+        for (old, _) in &export.names {
+            export.state.review_done(old);
+        }
         export.state.catch_up();
         Ok(export)
     }
@@ -206,7 +224,17 @@ impl Export {
         let state = &self.state;
         self.names.iter().filter_map(move |(old, new)| {
             let groups = self.groups(old).map(|(key, group)| {
-                let counts = group.counts(key, &state.topics, state.clock_ms, None);
+                let mut counts = group.counts(key, &state.topics, state.clock_ms, None);
+                // A job that was cancelled during its delay has never reached the group.
+                if let Some(number) = state.jobs.number_of(old).filter(|_| key.is_queue()) {
+                    let delayed = state
+                        .jobs
+                        .cards
+                        .within(number, Slot::Delayed(0)..Slot::Delayed(u64::MAX));
+                    counts.cancelled += delayed
+                        .filter(|(_, card)| card.state() == Some(JobState::Cancelled))
+                        .count() as u64;
+                }
                 (
                     &*key.name,
                     counts,

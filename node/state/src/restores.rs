@@ -17,11 +17,12 @@ use wiber_protocol::{
 };
 
 pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, has_stamp};
+use crate::consumers::{Arriving, Key};
 
 /// The number of unfinished restores at which a further one is refused. As many ended ones are remembered.
 pub(crate) const MAX_RESTORES: usize = 16;
-/// A restore whose [`Opening`] is larger than this is refused.
-pub(crate) const MAX_STAGED_BYTES: usize = 256 << 20;
+/// A restore whose groups are larger than this is refused.
+pub(crate) const MAX_STAGED_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restores {
@@ -42,12 +43,16 @@ pub(crate) struct Restore {
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
     /// The pieces of the [`Opening`] so far.
     pub staged: Vec<Bytes>,
+    /// The pending jobs and the locks of each group so far.
+    pub pending: BTreeMap<Key, Arriving>,
+    /// The size of the pieces of both.
+    pub staged_bytes: u64,
     pub has_groups: bool,
 }
 
 wire! { Compact:
     struct Restores { open, ended }
-    struct Restore { name, begun, next, topics, staged as Fixed, has_groups }
+    struct Restore { name, begun, next, topics, staged as Fixed, pending, staged_bytes, has_groups }
 }
 
 impl Restores {

@@ -89,29 +89,39 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
 
 /// Says what an import would run again: each record becomes a new job.
 fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
+    const ENDED: &str = "done, dead or cancelled";
     let ended = match queues
         .iter()
         .find(|queue| queue.name == topic.topic)
         .map(|queue| queue.counts)
     {
         _ if topic.records == 0 => return,
-        Some(jobs) => topic
-            .records
-            .saturating_sub(jobs.waiting + jobs.running + jobs.retrying)
-            .to_string(),
+        Some(jobs) => Some(
+            topic
+                .records
+                .saturating_sub(jobs.waiting + jobs.running + jobs.retrying),
+        ),
         None if topic
             .policy
             .as_ref()
             .is_some_and(|of| of.retention == Retention::Done) =>
         {
-            "those".to_owned()
+            None
         }
         None => return,
     };
+    let jobs = match (topic.records, ended) {
+        (1, Some(0)) => "the job from its start".to_owned(),
+        (1, _) => format!("the job from its start, even if it is {ENDED}"),
+        (all, Some(0)) => format!("all {all} jobs from their start"),
+        (all, Some(1)) => format!("all {all} jobs from their start, including 1 that is {ENDED}"),
+        (all, Some(some)) => format!("all {all} jobs from their start, including {some} that are {ENDED}"),
+        (all, None) => format!("all {all} jobs from their start, including those that are {ENDED}"),
+    };
     warn(&format!(
-        "{}: an import runs all {} jobs from their start, including {ended} that are done, dead or cancelled. States, steps, \
-         results, options and schedules are left out; `wiber backup` and `wiber restore --topic` keep them",
-        topic.topic, topic.records
+        "{}: an import runs {jobs}. States, steps, results, options and schedules are left out; `wiber backup` and \
+         `wiber restore --topic` keep them",
+        topic.topic
     ));
 }
 

@@ -53,6 +53,8 @@ fn fill(cluster: &Cluster) -> Process {
     }
     cluster.ok("jobs add mails cancelled --id cancelled");
     cluster.ok("jobs cancel mails cancelled");
+    cluster.ok("jobs add mails withdrawn --id withdrawn --delay 1h");
+    cluster.ok("jobs cancel mails withdrawn");
     cluster.ok("schedules set digest --queue mails --every 1d");
     worker
 }
@@ -66,9 +68,13 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
         warning.contains("all 6 jobs") && warning.contains("3 that are done, dead or cancelled"),
         "{warning}"
     );
+    cluster.ok("jobs add other first");
+    let warning = cluster.run(&["export", "other"]).2;
+    assert!(warning.contains("runs the job from its start."), "{warning}");
     let file = cluster.path("backup").display().to_string();
     cluster.stdout_of(&["backup", &file]);
-    let ended = |queue| ["done", "dead", "cancelled", "waiting"].map(|id| job(&cluster, queue, id));
+    let ended =
+        |queue| ["done", "dead", "cancelled", "withdrawn", "waiting"].map(|id| job(&cluster, queue, id));
     let (before, restore) = (ended("mails"), ["restore", &file, "--topic", "mails"]);
     let (code, _, refusal) = cluster.run(&restore);
     assert!(
@@ -100,7 +106,7 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     });
     assert_eq!(code, Some(0), "{errors}");
     assert!(
-        said.contains("2 waiting, 1 retrying, 1 dead, 1 done, 1 cancelled, paused"),
+        said.contains("2 waiting, 1 retrying, 1 dead, 1 done, 2 cancelled, paused"),
         "{said}"
     );
     assert_eq!(ended("mails"), before);

@@ -1,7 +1,7 @@
 //! Applies the records that bring topics back from a backup (`crate::restores`).
 //!
-//! Records and cards arrive first, while nothing acts on them. Then one entry adds the groups and the joins. A record that has
-//! expired in between is a deletion like any other, which they follow afterwards.
+//! Records, cards, joins and pending jobs arrive first, while nothing acts on them. Then one entry adds the groups. A record that
+//! has expired in between is a deletion like any other, which they follow afterwards.
 
 mod contents;
 
@@ -21,11 +21,11 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Invariant, ScheduleOwner, State, Waiting, format_refusal,
+    Command, Invariant, Key, ScheduleOwner, State, Waiting, format_refusal,
     invariant::Checked,
-    jobs::{Register, Slot},
+    jobs::{Join, Register, Slot},
     mutant::{self, Mutant},
-    restores::{MAX_RESTORES, MAX_STAGED_BYTES, Part, Restore, Stamp, has_stamp},
+    restores::{MAX_RESTORES, Part, Restore, Stamp, has_stamp},
     sweeps::Task,
 };
 
@@ -145,15 +145,16 @@ impl State {
             (Part::Note { serial, place, .. }, _) if **name == *NOTES_TOPIC => {
                 return Ok(self.restore_note(number?, serial, place, record));
             }
-            (Part::Stage(bytes), false) => {
-                let staged: usize = restore.staged.iter().map(bytes::Bytes::len).sum();
-                require(
-                    staged + bytes.len() <= MAX_STAGED_BYTES,
-                    PublishOutcome::TopicFull,
-                )?;
-                self.edit_restore(token, |restore| restore.staged.push(bytes));
+            (Part::Join { id, join }, false) => require(self.restore_join(number?, id, join), UNFIT)?,
+            (Part::Children { id, children }, false) => {
+                self.restore_children(token, number?, id, &children)?;
             }
+            (Part::Pending { group, piece }, false) => {
+                self.restore_pending(token, Key::group(name.clone(), group), piece)?;
+            }
+            (Part::Stage(piece), false) => self.stage(token, piece.len())?.staged.push(piece),
             (Part::Open, false) => self.open_restored(origin, token)?,
+            (Part::Chore(id), true) => self.jobs.joins.edit(id, Join::release_chore),
             (Part::Delayed { due, content, card }, true) => {
                 require(
                     record.extras().may_wait() && self.delayed.get(name, &record.id).is_none(),
@@ -301,7 +302,9 @@ impl State {
             if let Some(number) = number.filter(|_| !restore.has_groups) {
                 self.jobs.edit(number, Register::close);
             }
-            self.clear_topic(name);
+            if !mutant::is_broken(Mutant::AbortedRestoreStays) {
+                self.clear_topic(name);
+            }
         }
     }
 

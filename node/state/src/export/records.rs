@@ -1,5 +1,7 @@
 //! Makes the numbered records of a restore, batch by batch.
 
+mod groups;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -10,25 +12,27 @@ use wiber_protocol::{
     codec::Wire,
     group_op::HEADER_DEAD_TOPIC,
     job_op::{JobOp, NOTES_TOPIC},
-    jobs::JobState,
     record::{Origin, Record},
     restore::{Begun, Restored},
 };
 
 use super::Export;
 use crate::{
-    Due, Key, Topic,
-    jobs::{Card, Child, Link, Packed, Phase, Slot, Stage},
+    Due, Topic,
+    jobs::{Card, Link, Packed, Phase, Slot, Stage},
     mutant::{self, Mutant},
-    restores::{Group, Message, Opening, Part},
+    restores::{Message, Part},
     shift::Shift,
 };
 
-/// A batch ends at this size or this number of records, so that other clients wait only briefly behind it.
+/// A batch ends at this size or at [`batch_records`], so that other clients wait only briefly behind it.
 const BATCH_BYTES: usize = 256 << 10;
-const BATCH_RECORDS: usize = if cfg!(test) { 7 } else { 1_024 };
 /// More deleted records than this in a row cost a commit instead of fillers.
 const MOST_FILLERS: u64 = if cfg!(test) { 2 } else { 64 };
+
+fn batch_records() -> usize {
+    if mutant::has_tiny_steps() { 7 } else { 1_024 }
+}
 
 /// Names a record within its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,12 +160,7 @@ impl Export {
         for (number, new) in &queues {
             writer.add_cards(*number, new)?;
         }
-        let (opening, first) = (encoded(&writer.opening(queues)), &self.names[0].1);
-        for piece in opening.chunks(BATCH_BYTES) {
-            writer.add(first, &Part::Stage(opening.slice_ref(piece)))?;
-        }
-        writer.flush()?;
-        writer.add(first, &Part::Open)?;
+        writer.add_groups(&queues)?;
         for (old, new, _) in topics() {
             writer.add_delayed(old, new)?;
             for (name, known) in state.schedules.of_topic(old) {
@@ -176,7 +175,7 @@ impl Export {
                 )?;
             }
         }
-        writer.add(first, &Part::End)?;
+        writer.add(&self.names[0].1, &Part::End)?;
         writer.flush()
     }
 }
@@ -190,7 +189,7 @@ impl<C: Carrier> Writer<'_, C> {
         let record = marked(record, topic, (self.token, self.next), part);
         (self.next, self.batch_bytes) = (self.next + 1, self.batch_bytes + record.size_bytes());
         self.batch.push(record);
-        if self.batch.len() >= BATCH_RECORDS || self.batch_bytes >= BATCH_BYTES {
+        if self.batch.len() >= batch_records() || self.batch_bytes >= BATCH_BYTES {
             self.flush()
         } else {
             Ok(())
@@ -257,7 +256,7 @@ impl<C: Carrier> Writer<'_, C> {
             let record = self.load(old, Address::Offset(offset))?;
             self.add_with(record, new, &Part::Message(message))?;
             next = offset + 1;
-            for &(parts, end) in lanes.iter().filter(|_| count.is_multiple_of(BATCH_RECORDS)) {
+            for &(parts, end) in lanes.iter().filter(|_| count.is_multiple_of(batch_records())) {
                 self.add(
                     new,
                     &Part::Lanes {
@@ -370,51 +369,5 @@ impl<C: Carrier> Writer<'_, C> {
             }
         }
         Ok(())
-    }
-
-    fn opening(&self, queues: BTreeMap<u64, Arc<str>>) -> Opening {
-        let (state, mut opening) = (&self.export.state, Opening::default());
-        for (old, new) in &self.export.names {
-            let Some(topic) = state.topics.existing(old) else {
-                continue;
-            };
-            opening.topics.insert(
-                new.clone(),
-                (topic.high_watermark, topic.shifted_ends(self.shift)),
-            );
-            opening
-                .groups
-                .extend(self.export.groups(old).map(|(key, group)| Group {
-                    key: Key::group(new.clone(), key.name.clone()),
-                    has_letters: group.has_letters_in(key, &state.topics),
-                    bytes: group.pack(self.shift),
-                }));
-        }
-        for (id, join) in state
-            .jobs
-            .joins
-            .iter()
-            .filter(|(id, _)| self.joins.contains_key(id))
-        {
-            let children =
-                state
-                    .jobs
-                    .joins
-                    .children(id, 0)
-                    .map(|(_, child)| match queues.get(&child.number) {
-                        Some(new) if *new == state.jobs.register(child.number).queue => child,
-                        Some(_) => Child {
-                            print: Child::ANY_PRINT,
-                            ..child
-                        },
-                        // Nothing would ever tell the parent of this child's end.
-                        None => Child {
-                            end: child.end.or(Some(JobState::Lost)),
-                            ..child
-                        },
-                    });
-            opening.joins.insert(self.joins[&id], (join, children.collect()));
-        }
-        Opening { queues, ..opening }
     }
 }

@@ -98,7 +98,18 @@ impl Child {
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
+impl Chore {
+    /// The time of a chore that waits for the groups of its restore.
+    pub(crate) const HELD: u64 = u64::MAX;
+}
+
 impl Join {
+    pub(crate) fn release_chore(&mut self) {
+        if let Some(chore) = self.chore.as_mut().filter(|chore| chore.due_ms == Chore::HELD) {
+            chore.due_ms = 0;
+        }
+    }
+
     /// Returns whether all children have ended, and no dead one is about to be retried.
     pub(crate) fn has_all_ends(&self) -> bool {
         self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
@@ -162,7 +173,7 @@ impl Joins {
 
     /// Returns the time and the join of the earliest chore.
     pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
-        self.chores.first().copied()
+        self.chores.first().copied().filter(|(ms, _)| *ms != Chore::HELD)
     }
 
     /// Returns the children from a position on, with their positions.
@@ -187,19 +198,6 @@ impl Joins {
         }
     }
 
-    /// Adds a join with all its children, and counts them.
-    pub(crate) fn insert_whole(&mut self, id: u64, mut join: Join, children: &[Child]) {
-        join.counts = ChildCounts::default();
-        for child in children {
-            join.counts.total += 1;
-            *count_of(&mut join.counts, child.end) += 1;
-        }
-        for (number, page) in (0..).zip(children.chunks(place_in_page(PAGE_CHILDREN - 1) + 1)) {
-            self.pages.insert((id, number), page.to_vec().into());
-        }
-        self.insert(id, join);
-    }
-
     /// Appends a child to a join, and returns its position.
     pub(crate) fn push(&mut self, id: u64, child: Child) -> u64 {
         let position = self.all[&id].counts.total;
@@ -220,7 +218,11 @@ impl Joins {
 
     /// Counts the end of a child, or with `None` that it is open again.
     pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
-        if self.get(link.join).is_none_or(|join| join.is_final()) {
+        // A restore can be given up before a join has all its children.
+        if self
+            .get(link.join)
+            .is_none_or(|join| join.is_final() || link.position >= join.counts.total)
+        {
             return;
         }
         let replace = |page: &mut Arc<Vec<Child>>| {
@@ -250,6 +252,7 @@ impl Joins {
                 join.chore = Some(Chore::default());
             } else if phase == Phase::Removed {
                 join.conclude();
+                join.release_chore();
             }
         });
     }

@@ -53,9 +53,26 @@ pub(crate) enum Part {
         serial: u64,
         place: NotePlace,
     },
+    /// A join without its children. Its parent is in the queue of the record.
+    Join {
+        id: u64,
+        join: Join,
+    },
+    /// The next children of a join. Their numbers are positions among the sorted topics of the restore.
+    Children {
+        id: u64,
+        children: Vec<Child>,
+    },
+    /// A piece of a group's pending jobs and locks.
+    Pending {
+        group: Arc<str>,
+        piece: Bytes,
+    },
     /// A piece of the encoded [`Opening`], which can be larger than an entry.
     Stage(Bytes),
     Open,
+    /// Lets the chore of this join begin.
+    Chore(u64),
     /// Delayed messages come after `Open`, because they may be due at once.
     Delayed {
         due: Due,
@@ -94,9 +111,6 @@ pub(crate) struct Opening {
     /// The last offset of each topic, and what became of its records.
     pub topics: BTreeMap<Arc<str>, (u64, Option<Ends>)>,
     pub groups: Vec<Group>,
-    /// The queues by the numbers that they have in `joins`.
-    pub queues: BTreeMap<u64, Arc<str>>,
-    pub joins: BTreeMap<u64, (Join, Vec<Child>)>,
 }
 
 #[derive(Debug)]
@@ -104,7 +118,7 @@ pub(crate) struct Group {
     pub key: Key,
     /// Whether its offsets of dead letters are those of the restored dead-letter topic.
     pub has_letters: bool,
-    /// The consumer, as in a snapshot.
+    /// The consumer, as in a snapshot, but without its pending jobs and locks.
     pub bytes: Bytes,
 }
 
@@ -122,9 +136,13 @@ wire! { Compact:
         9 => Delayed { due, content, card },
         10 => Schedule { name, known },
         11 => End,
+        12 => Join { id, join },
+        13 => Children { id, children },
+        14 => Pending { group, piece as Fixed },
+        15 => Chore(id),
     }
     struct Needs { topics, tracked, delayed, groups, schedules }
     struct Message { offset, clock_ms, ttl_ms, is_light }
-    struct Opening { topics, groups, queues, joins }
+    struct Opening { topics, groups }
     struct Group { key, has_letters, bytes as Fixed }
 }

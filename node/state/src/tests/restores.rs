@@ -369,6 +369,12 @@ fn a_restored_topic_is_like_its_original_and_runs_the_same_jobs() {
     assert!(results.into_iter().flat_map(|(_, ran)| ran).sum::<usize>() > 20);
 }
 
+/// The `keep_done` of a settled dead letter is over, but its deletion waits for the next full second.
+#[test]
+fn what_comes_back_does_not_depend_on_the_clock_of_the_target() {
+    run(42).unwrap();
+}
+
 #[test]
 fn the_mutants_of_a_restore_are_found() {
     for mutant in [Mutant::RestoreNotFenced, Mutant::RestoreDropsNotes] {

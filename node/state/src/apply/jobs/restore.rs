@@ -1,8 +1,7 @@
 //! Gives the cards of a restored queue their notes and their joins.
 
-use std::collections::BTreeMap;
-
 use wiber_protocol::{
+    job::ChildCounts,
     job_op::{JobOutcome, NOTES_TOPIC},
     record::Record,
     rpc::PublishOutcome,
@@ -10,7 +9,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{Child, Chore, Join, NotePlace, Slot},
+    jobs::{Chore, Join, NotePlace, Slot},
 };
 
 impl State {
@@ -46,24 +45,19 @@ impl State {
         }
     }
 
-    /// `numbers` translates the numbers of the registers. A child in any other queue has no card here.
-    pub(in crate::apply) fn restore_join(
-        &mut self,
-        id: u64,
-        mut join: Join,
-        mut children: Vec<Child>,
-        numbers: &BTreeMap<u64, u64>,
-    ) {
-        let translate = |number| numbers.get(&number).copied().unwrap_or(u64::MAX);
-        join.parent.0 = translate(join.parent.0);
-        join.chore = join.chore.map(|chore| Chore { due_ms: 0, ..chore });
-        for child in &mut children {
-            child.number = translate(child.number);
+    /// Adds a join without children. Returns false unless a card of the register has it, because only that card removes it.
+    pub(in crate::apply) fn restore_join(&mut self, number: u64, id: u64, mut join: Join) -> bool {
+        let parent = self.jobs.cards.get(number, Slot::Offset(join.parent.1));
+        let fits = self.jobs.joins.get(id).is_none()
+            && parent.is_some_and(|card| card.steps.iter().any(|step| step.join() == Some(id)));
+        if fits {
+            (join.parent.0, join.counts) = (number, ChildCounts::default());
+            join.chore = join.chore.map(|chore| Chore {
+                due_ms: Chore::HELD,
+                ..chore
+            });
+            self.jobs.joins.insert(id, join);
         }
-        self.jobs.joins.insert_whole(id, join, &children);
-        // Its last open children may have been in a queue that is not restored.
-        if join.is_listed && !join.is_complete {
-            self.jobs.joins.edit(id, Join::conclude);
-        }
+        fits
     }
 }

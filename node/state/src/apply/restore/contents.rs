@@ -1,7 +1,8 @@
 //! Fills the topics of a restore with their records, and then gives them their groups.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
+use bytes::Bytes;
 use wiber_protocol::{
     codec::Reader,
     import::MAX_SEQUENCE,
@@ -19,9 +20,10 @@ use crate::{
     Consumer, Key, Kind, MAX_CONSUMERS, State, Table, Topic,
     apply::import::MAX_SEGMENT_OFFSETS,
     index::RecentRun,
-    jobs::{Phase, Register},
+    jobs::{Child, Phase, Register},
+    mutant::{self, Mutant},
     next_lamport,
-    restores::{Message, Needs, Opening, Restore},
+    restores::{MAX_STAGED_BYTES, Message, Needs, Opening, Restore},
     topic::Arrival,
 };
 
@@ -57,6 +59,7 @@ impl State {
             |Register {
                  first_offset,
                  next_delayed,
+                 cancelled_delayed,
                  code,
                  ..
              }| {
@@ -66,6 +69,7 @@ impl State {
                     dead_topic,
                     first_offset,
                     next_delayed,
+                    cancelled_delayed,
                     start,
                     code,
                     is_arriving: true,
@@ -147,8 +151,69 @@ impl State {
         }
     }
 
+    /// `number` is the register of the parent. A child in a queue that is not restored has no card here.
+    pub(super) fn restore_children(
+        &mut self,
+        token: u64,
+        number: u64,
+        id: u64,
+        children: &[Child],
+    ) -> Decided {
+        let joins = &mut self.jobs.joins;
+        let join = joins
+            .get(id)
+            .filter(|join| join.parent.0 == number)
+            .ok_or(UNFIT)?;
+        require(
+            join.phase != Phase::Open || joins.open_children() + children.len() as u64 <= MAX_OPEN_CHILDREN,
+            PublishOutcome::Job(JobOutcome::StepRefused(StepRefusal::TooManyOpenChildren)),
+        )?;
+        let registers: Vec<_> = self.restores.open[&token].topics.values().copied().collect();
+        for child in children {
+            let number = usize::try_from(child.number)
+                .ok()
+                .and_then(|at| *registers.get(at)?);
+            joins.push(
+                id,
+                Child {
+                    number: number.unwrap_or(u64::MAX),
+                    ..*child
+                },
+            );
+        }
+        Ok(())
+    }
+
+    /// Counts a piece of this size, and returns the restore that will keep it.
+    pub(super) fn stage(&mut self, token: u64, bytes: usize) -> Decided<&mut Restore> {
+        let restore = self.restores.open.get_mut(&token).ok_or(UNFIT)?;
+        restore.staged_bytes += bytes as u64;
+        require(
+            restore.staged_bytes <= MAX_STAGED_BYTES,
+            PublishOutcome::TopicFull,
+        )?;
+        Ok(restore)
+    }
+
+    pub(super) fn restore_pending(&mut self, token: u64, key: Key, piece: Bytes) -> Decided {
+        let all = &mut self.stage(token, piece.len())?.pending;
+        require(all.len() <= MAX_CONSUMERS, PublishOutcome::TooManyGroups)?;
+        if mutant::is_broken(Mutant::RestoreDropsPending) {
+            all.remove(&key);
+        }
+        all.entry(key)
+            .or_default()
+            .add(&mut Reader::new(piece))
+            .map_err(|_| UNFIT)
+    }
+
     pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> Decided {
-        let Restore { topics, staged, .. } = self.restores.open[&token].clone();
+        let Restore {
+            topics,
+            staged,
+            pending,
+            ..
+        } = self.restores.open[&token].clone();
         require(
             !topics.keys().any(|name| self.sweeps.is_deleting(name)),
             PublishOutcome::TopicBusy,
@@ -159,14 +224,9 @@ impl State {
         let groups: Option<Vec<_>> = opening
             .groups
             .iter()
-            .map(|of| Consumer::unpack(of.bytes.clone()))
+            .map(|of| Consumer::unpack(of.bytes.clone(), pending.get(&of.key)?))
             .collect();
-        let numbers: Option<BTreeMap<_, _>> = opening
-            .queues
-            .iter()
-            .map(|(old, name)| Some((*old, (*topics.get(name)?)?)))
-            .collect();
-        let (groups, numbers) = groups.zip(numbers).ok_or(UNFIT)?;
+        let groups = groups.ok_or(UNFIT)?;
         let has_group = |name: &Arc<str>| {
             opening
                 .groups
@@ -180,13 +240,10 @@ impl State {
                 .all(|of| of.key.kind == Kind::Group && topics.contains_key(&of.key.topic))
             && topics
                 .iter()
-                .all(|(name, number)| number.is_none() || has_group(name))
-            && opening.joins.iter().all(|(id, (join, _))| {
-                self.jobs.joins.get(*id).is_none() && numbers.contains_key(&join.parent.0)
-            });
+                .all(|(name, number)| number.is_none() || has_group(name));
         require(fits, UNFIT)?;
 
-        self.require_room(&groups, &opening)?;
+        self.require_room(&groups)?;
         for (name, (last, _)) in &opening.topics {
             self.skip_offsets(name, *last)?;
         }
@@ -203,11 +260,9 @@ impl State {
             self.consumers
                 .admit(origin, of.key, group, of.has_letters, &mut self.topics);
         }
-        for (id, (join, children)) in opening.joins {
-            self.restore_join(id, join, children, &numbers);
-        }
         self.edit_restore(token, |restore| {
             (restore.staged, restore.has_groups) = (Vec::new(), true);
+            restore.pending.clear();
         });
         Ok(())
     }
@@ -266,13 +321,9 @@ impl State {
         )
     }
 
-    fn require_room(&self, groups: &[Consumer], opening: &Opening) -> Decided {
+    fn require_room(&self, groups: &[Consumer]) -> Decided {
         let refusal = |cause| PublishOutcome::Job(JobOutcome::StepRefused(cause));
-        let [sleepers, steps, children] = self.step_usage();
-        let open = opening
-            .joins
-            .values()
-            .filter(|(join, _)| join.phase == Phase::Open);
+        let [sleepers, steps, _] = self.step_usage();
         require(
             self.consumers.len() + groups.len() <= MAX_CONSUMERS,
             PublishOutcome::TooManyGroups,
@@ -281,10 +332,6 @@ impl State {
             sleepers + groups.iter().map(Consumer::sleeping).sum::<u64>() <= MAX_SLEEPERS,
             refusal(StepRefusal::TooManySleepers),
         )?;
-        require(steps <= MAX_OPEN_STEPS, refusal(StepRefusal::TooManyOpenSteps))?;
-        require(
-            children + open.map(|(_, own)| own.len() as u64).sum::<u64>() <= MAX_OPEN_CHILDREN,
-            refusal(StepRefusal::TooManyOpenChildren),
-        )
+        require(steps <= MAX_OPEN_STEPS, refusal(StepRefusal::TooManyOpenSteps))
     }
 }

@@ -1,6 +1,6 @@
 //! Takes a group out of the state of a backup, and puts it into another state.
 //!
-//! A restored topic keeps its offsets. So the group travels whole, with its locks, lanes and counts, and only its times change.
+//! A restored topic keeps its offsets. So the group keeps its jobs, locks, lanes and counts, and only its times change.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -14,8 +14,8 @@ use crate::{
         compat::Era,
         consumer::{Consumer, Pace},
         context::Env,
-        key::{Key, Kind},
-        parts::observers::Observers,
+        key::Key,
+        parts::{backlog::Arriving, observers::Observers},
         rules::setup::group_id,
         transition::Transition,
     },
@@ -82,7 +82,7 @@ impl Consumer {
     }
 
     /// Encodes a group after [`Consumers::bring_to_rest`].
-    pub(crate) fn pack(&self, shift: Shift) -> Bytes {
+    pub(crate) fn pack(&self, shift: Shift) -> (Bytes, Arriving) {
         let mut group = self.clone();
         group.shift_delays(shift);
         group.backlog.forget_rates();
@@ -96,14 +96,13 @@ impl Consumer {
             ..Observers::default()
         };
         group.active_ms = 0;
-        group.encode(RESTORE_FORMAT)
+        group.encode_apart(RESTORE_FORMAT)
     }
 
     /// The inverse of [`Self::pack`]. Returns `None` unless the group is consistent and at rest.
-    pub(crate) fn unpack(bytes: Bytes) -> Option<Self> {
-        let group = Self::read(Kind::Group, &mut Reader::new(bytes)).ok()?;
-        let is_valid = group.era == Era::Format5 && group.is_at_rest() && group.check_parts(&[]).is_ok();
-        is_valid.then(|| std::sync::Arc::unwrap_or_clone(group))
+    pub(crate) fn unpack(bytes: Bytes, arrived: &Arriving) -> Option<Self> {
+        Self::read_apart(&mut Reader::new(bytes), arrived)
+            .filter(|group| group.era == Era::Format5 && group.is_at_rest() && group.holders.is_consistent())
     }
 
     pub(crate) fn is_at_rest(&self) -> bool {

@@ -32,6 +32,7 @@ use crate::{
         compat::Era,
         key::{Key, Kind},
         parts::{
+            backlog::Arriving,
             holders::Holders,
             ledger::Ledger,
             marks::Marks,
@@ -86,8 +87,22 @@ impl Consumer {
 
     pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
         let mut consumer = Self::read_start(kind, Era::Format3, reader)?;
-        consumer.read_rest(reader)?;
+        consumer.read_rest(reader, None)?;
         Ok(consumer.into())
+    }
+
+    /// Encodes a group without its pending jobs and its locks, and returns these apart.
+    pub(crate) fn encode_apart(mut self, format: u32) -> (Bytes, Arriving) {
+        let apart = self.backlog.depart(std::mem::take(&mut self.pending));
+        (self.encode(format), apart)
+    }
+
+    /// The inverse of [`Self::encode_apart`].
+    pub(crate) fn read_apart(reader: &mut Reader, arrived: &Arriving) -> Option<Self> {
+        let mut group = Self::read_start(Kind::Group, Era::Format3, reader).ok()?;
+        group.read_rest(reader, Some(arrived)).ok()?;
+        group.pending = group.backlog.receive(arrived)?;
+        Some(group)
     }
 
     /// Returns about the size of the encoding. Long keys make it larger.
@@ -170,7 +185,7 @@ impl Consumer {
         }
     }
 
-    fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    fn read_rest(&mut self, reader: &mut Reader, arrived: Option<&Arriving>) -> Result<(), DecodeError> {
         self.pending.read_rest(reader)?;
         self.backlog.read_locks(reader)?;
         self.marks = Marks::read(reader)?;
@@ -185,7 +200,7 @@ impl Consumer {
         self.observers.history = reader.get("history")?;
         if flags >= HAS_MORE {
             self.set_era(Era::Format4);
-            self.read_more(reader)?;
+            self.read_more(reader, arrived)?;
         }
         if flags >= IS_FORMAT_5 {
             self.set_era(Era::Format5);
@@ -213,7 +228,7 @@ impl Consumer {
         self.backlog.put_lanes(&self.pending, out);
     }
 
-    fn read_more(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    fn read_more(&mut self, reader: &mut Reader, arrived: Option<&Arriving>) -> Result<(), DecodeError> {
         self.marks.restore(reader.varint("inherited dead letters")?);
         let ledger = self.ledger.insert(Ledger::read_counts(reader)?.into());
         self.backlog.read_cancelled(reader)?;
@@ -223,6 +238,7 @@ impl Consumer {
         self.backlog.read_special_lanes(reader)?;
         self.observers.dismissal = reader.get("dismissed harms")?;
         self.backlog.read_counts(reader)?;
-        self.backlog.read_lanes(&mut self.pending, reader)
+        self.backlog
+            .read_lanes(&mut self.pending, arrived.map(Arriving::jobs), reader)
     }
 }

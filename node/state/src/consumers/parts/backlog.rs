@@ -10,6 +10,7 @@
 //! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
 
 mod ahead;
+mod arriving;
 mod blocked;
 mod counting;
 mod cursors;
@@ -34,12 +35,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
 pub use self::plan::Plan;
+pub(crate) use self::{arriving::Arriving, listing::Standing, picking::Pick};
 use self::{
     lanes::{Lanes, Special},
     locks::Locks,
     skips::Skips,
 };
-pub(crate) use self::{listing::Standing, picking::Pick};
 use crate::{
     consumers::{compat::Era, context::Source, key::Kind, selector::Selector},
     mutant::{self, Mutant},

@@ -193,10 +193,12 @@ impl Backlog {
         }
     }
 
-    /// Call it when the pending jobs and the settings of lanes are read.
+    /// Call it when the pending jobs and the settings of lanes are read. The lanes of a restored group count the jobs that
+    /// have `arrived` instead.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,
+        arrived: Option<&PendingJobs>,
         reader: &mut Reader,
     ) -> Result<(), DecodeError> {
         let has_priorities = match reader.u8("has lanes")? {
@@ -243,10 +245,14 @@ impl Backlog {
         }
         for offset in jobs.keys().copied().collect::<Vec<_>>() {
             let id: LaneId = reader.get("lane of a job")?;
-            if !matches!(lanes.all.get(id as usize), Some(Some(_))) {
-                return Err(DecodeError::unknown("lane of a job", id));
-            }
             jobs.label(offset, |job| job.lane = id);
+        }
+        let jobs = arrived.unwrap_or(jobs);
+        if let Some(job) = jobs
+            .values()
+            .find(|job| !matches!(lanes.all.get(job.lane as usize), Some(Some(_))))
+        {
+            return Err(DecodeError::unknown("lane of a job", job.lane));
         }
         self.lanes = Some(self.completed(lanes, jobs).into());
         Ok(())
@@ -298,7 +304,7 @@ impl Backlog {
         };
         let mut saved = BytesMut::new();
         self.put_lanes(jobs, &mut saved);
-        let read = restored.read_lanes(&mut jobs.clone(), &mut Reader::new(saved.freeze()));
+        let read = restored.read_lanes(&mut jobs.clone(), None, &mut Reader::new(saved.freeze()));
         read.is_ok() && restored.lanes == self.lanes
     }
 }

@@ -131,6 +131,41 @@ fn a_restored_parent_waits_only_for_restored_children() {
 }
 
 #[test]
+fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
+    let (mut case, parent) = Case::with_parent();
+    case.send(work(
+        &Key::queue("far"),
+        WorkAction::Declare(QueueChanges::default()),
+    ));
+    let mut all = children("a b c d e f g h i");
+    for child in &mut all {
+        child.topic = "far".into();
+    }
+    case.apply(step(parent, "j", piece(0, false), all));
+    // Without its children, the join has a chore that wakes the parent.
+    assert_eq!(case.restored(&case.backup(&["q"], 0)).states("p"), "waiting");
+    for queues in [&["q"][..], &["far", "q"]] {
+        let (export, mut target, mut records) = (case.backup(queues, 0), Case::new(), Vec::new());
+        target.send(export.begin(1, false));
+        let keep = |batch| {
+            records.extend(batch);
+            Ok(())
+        };
+        let begun = target.state.restores.begun(1).unwrap();
+        export.send(1, begun, &mut Post(&case.stored, keep)).unwrap();
+        for record in records {
+            let mut aborted = Case::new();
+            aborted.state.clone_from(&target.state);
+            aborted.send(export.abort(1));
+            (0..30).for_each(|_| aborted.wait(1));
+            assert_eq!(aborted.state.jobs.joins.iter().count(), 0);
+            target.send(record);
+        }
+        assert_eq!(target.state.restores.was_complete(1), Some(true));
+    }
+}
+
+#[test]
 fn a_restore_that_cannot_fit_replaces_nothing() {
     let (mut case, limits) = (
         Case::new(),

@@ -1,0 +1,157 @@
+//! The pending jobs and the locks of a group that comes back from a backup.
+//!
+//! There can be millions, so they arrive in pieces before the rest of the group: first the locks, then the jobs. A lock travels
+//! without its owner and its queue, and each job enters itself there. So the two always agree, and nothing must check them at once.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, Wire},
+    put,
+};
+
+use super::{
+    Backlog,
+    locks::{Lock, Locks},
+};
+use crate::consumers::{
+    compat::Era,
+    job::{Pending, Place},
+    parts::pending::PendingJobs,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Arriving {
+    max_attempts: Option<u64>,
+    jobs: PendingJobs,
+    locks: Locks,
+}
+
+impl Default for Arriving {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+impl Arriving {
+    fn new(max_attempts: Option<u64>) -> Self {
+        Self {
+            max_attempts,
+            jobs: PendingJobs::new(Era::Format5, max_attempts),
+            locks: Locks::default(),
+        }
+    }
+
+    pub(crate) fn jobs(&self) -> &PendingJobs {
+        &self.jobs
+    }
+
+    /// Returns the pieces for [`Self::add`]. There is at least one, and each has up to `most` locks or jobs.
+    pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> {
+        let (mut locks, mut jobs) = (self.locks.iter(), self.jobs.iter());
+        (0..=(self.locks.len() + self.jobs.len()) / most).map(move |_| {
+            let (mut piece, mut out) = (Self::new(self.max_attempts), BytesMut::new());
+            for (key, lock) in locks.by_ref().take(most) {
+                piece.locks.put(key.clone(), lock.clone());
+            }
+            for (offset, job) in jobs.by_ref().take(most - piece.locks.len()) {
+                piece.jobs.insert(*offset, job.clone());
+            }
+            put!(&mut out, piece);
+            out.freeze()
+        })
+    }
+
+    /// Adds the next piece. After an error, a part of it may be added.
+    pub(crate) fn add(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        let max_attempts = reader.get("limit of attempts")?;
+        if self.jobs.is_empty() {
+            self.max_attempts = max_attempts;
+            self.jobs.set_rules(Era::Format5, max_attempts);
+        }
+        for _ in 0..reader.count("locks")? {
+            let (key, mut lock): (Arc<str>, _) = (reader.get("locked key")?, Lock::default());
+            (lock.from, (lock.has_passed, lock.passed_count)) = reader.get("lock")?;
+            let starts: Option<Vec<u64>> = reader.get("starts of a lock")?;
+            lock.starts = starts.and_then(|starts| starts.try_into().ok());
+            if self.locks.contains(&key) {
+                return Err(DecodeError::unknown("lock", lock.from));
+            }
+            self.locks.put(key, lock);
+        }
+        let mut piece = PendingJobs::new(Era::Format5, self.max_attempts);
+        piece.read_base(reader)?;
+        piece.read_rest(reader)?;
+        for (offset, job) in piece.iter() {
+            let lane = reader.get("lane of a job")?;
+            self.add_job(*offset, Pending { lane, ..job.clone() })
+                .ok_or(DecodeError::unknown("restored job", *offset))?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if a group at rest cannot have this job beside the others.
+    fn add_job(&mut self, offset: u64, job: Pending) -> Option<()> {
+        (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
+        match (&job.key, job.place) {
+            (None, Place::Queued | Place::Parked) => return None,
+            (None, _) => {}
+            (Some(key), Place::Queued) => _ = self.locks.queue_of(key)?.insert(offset),
+            (Some(key), _) => {
+                self.locks.get(key).filter(|lock| !lock.is_taken)?;
+                let lock = self.locks.take(key)?;
+                self.locks.put(
+                    key.clone(),
+                    Lock {
+                        is_taken: true,
+                        ..lock
+                    },
+                );
+            }
+        }
+        self.jobs.insert(offset, job);
+        Some(())
+    }
+}
+
+/// A checkpoint has all that has arrived as one piece.
+impl Wire for Arriving {
+    fn put(&self, out: &mut BytesMut) {
+        put!(out, self.max_attempts, self.locks.len() as u64);
+        for (key, lock) in self.locks.iter() {
+            let starts = lock.starts.as_ref().map(|starts| starts.to_vec());
+            put!(out, *key, lock.from, lock.has_passed, lock.passed_count, starts);
+        }
+        self.jobs.put_base(out);
+        self.jobs.put_rest(out);
+        for job in self.jobs.values() {
+            put!(out, job.lane);
+        }
+    }
+
+    fn read(reader: &mut Reader, _: &'static str) -> Result<Self, DecodeError> {
+        let mut all = Self::default();
+        all.add(reader).map(|()| all)
+    }
+}
+
+impl Backlog {
+    /// Takes the locks out, and returns them with the group's `jobs`.
+    pub(crate) fn depart(&mut self, jobs: PendingJobs) -> Arriving {
+        Arriving {
+            max_attempts: self.definition.max_deliveries(),
+            jobs,
+            locks: std::mem::take(&mut self.locks),
+        }
+    }
+
+    /// The inverse of [`Self::depart`]. Returns `None` if the jobs belong to another kind of group.
+    pub(crate) fn receive(&mut self, arrived: &Arriving) -> Option<PendingJobs> {
+        let fits = arrived.max_attempts == self.definition.max_deliveries()
+            && self.out_of_turn.is_empty()
+            && (self.lanes.is_some() || self.lanes_agree(&arrived.jobs));
+        self.locks.clone_from(&arrived.locks);
+        fits.then(|| arrived.jobs.clone())
+    }
+}

@@ -1,0 +1,92 @@
+//! Makes the records that give restored topics their joins and their groups.
+//!
+//! The groups begin to act in one entry. So all that is slow to build for millions of jobs goes ahead of it, in small pieces.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::jobs::JobState;
+
+use super::{BATCH_BYTES, Carrier, Writer, batch_records, encoded};
+use crate::{
+    Key,
+    jobs::Child,
+    restores::{Group, Opening, Part},
+};
+
+impl<C: Carrier> Writer<'_, C> {
+    /// `queues` has the new name of each restored register.
+    pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
+        let (export, chores) = (self.export, self.add_joins(queues)?);
+        let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, Opening::default());
+        for (old, new) in &export.names {
+            let Some(topic) = topics.existing(old) else {
+                continue;
+            };
+            opening.topics.insert(
+                new.clone(),
+                (topic.high_watermark, topic.shifted_ends(self.shift)),
+            );
+            for (key, group) in export.groups(old) {
+                let (bytes, pending) = group.pack(self.shift);
+                for piece in pending.pieces(batch_records()) {
+                    let group = key.name.clone();
+                    self.add(new, &Part::Pending { group, piece })?;
+                    self.flush()?;
+                }
+                opening.groups.push(Group {
+                    key: Key::group(new.clone(), key.name.clone()),
+                    has_letters: group.has_letters_in(key, topics),
+                    bytes,
+                });
+            }
+        }
+        let opening = encoded(&opening);
+        for piece in opening.chunks(BATCH_BYTES) {
+            self.add(first, &Part::Stage(opening.slice_ref(piece)))?;
+        }
+        self.flush()?;
+        self.add(first, &Part::Open)?;
+        chores
+            .into_iter()
+            .try_for_each(|id| self.add(first, &Part::Chore(id)))
+    }
+
+    /// Returns the new ids of the joins that have a chore.
+    fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
+        let (export, mut chores) = (self.export, Vec::new());
+        let (jobs, mut names): (_, Vec<_>) = (
+            &export.state.jobs,
+            export.names.iter().map(|(_, new)| new).collect(),
+        );
+        names.sort_unstable();
+        let translate = |(_, mut child): (u64, Child)| {
+            if let Some(new) = queues.get(&child.number) {
+                if *new != jobs.register(child.number).queue {
+                    child.print = Child::ANY_PRINT;
+                }
+                child.number = names.partition_point(|name| *name < new) as u64;
+            } else {
+                // Nothing would ever tell the parent of this child's end.
+                (child.number, child.end) = (u64::MAX, child.end.or(Some(JobState::Lost)));
+            }
+            child
+        };
+        for (old, mut join) in jobs.joins.iter() {
+            let Some(&id) = self.joins.get(&old) else {
+                continue;
+            };
+            let children: Vec<_> = jobs.joins.children(old, 0).map(translate).collect();
+            // Its last open children may have been in a queue that is not restored.
+            if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
+                join.conclude();
+            }
+            chores.extend(join.chore.and(Some(id)));
+            let queue = &queues[&join.parent.0];
+            self.add(queue, &Part::Join { id, join })?;
+            for children in children.chunks(batch_records()).map(<[_]>::to_vec) {
+                self.add(queue, &Part::Children { id, children })?;
+            }
+        }
+        Ok(chores)
+    }
+}
