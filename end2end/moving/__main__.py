@@ -16,6 +16,7 @@ import buckets
 import fresh
 import from_nats
 import large
+import queues
 import trials
 from servers import Lab
 
@@ -54,6 +55,8 @@ def passes(test: Test, size: float = 0) -> bool:
 
 # The others would starve the leader's heartbeats.
 alone = passes(large.the_largest_messages_go_every_way_without_an_election, options.trials)
+if options.trials:
+    alone &= passes(queues.a_large_queue_comes_back_beside_traffic, 300_000)
 if options.gigabytes:
     alone &= passes(trials.a_large_backup_needs_little_memory, options.gigabytes)
 with ThreadPoolExecutor(3) as pool:
@@ -68,6 +71,8 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, fresh.a_writer_mends_its_place),
         pool.submit(passes, fresh.a_writer_finds_changed_bytes_and_a_cut_end),
         pool.submit(passes, fresh.a_restored_cluster_misses_its_backup_and_its_nodes),
+        pool.submit(passes, fresh.the_old_writer_stays_after_a_restore),
+        pool.submit(passes, queues.a_queue_comes_back_from_a_bucket),
         pool.submit(passes, buckets.every_request_is_retried_at_a_virtual_host),
         pool.submit(passes, buckets.a_locked_file_holds_up_nothing),
         pool.submit(passes, buckets.expiring_credentials_are_read_again),
@@ -79,5 +84,6 @@ with ThreadPoolExecutor(3) as pool:
             pool.submit(passes, trials.a_writer_takes_over_only_from_a_silent_one),
             pool.submit(passes, fresh.a_bucket_without_a_base_is_reported_and_mended),
             pool.submit(passes, fresh.an_overwritten_piece_in_a_bucket_is_read_first),
+            pool.submit(passes, fresh.an_unreadable_base_is_not_fresh_and_is_replaced),
         ]
 sys.exit(not (alone and all(run.result() for run in runs)))

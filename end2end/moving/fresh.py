@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -135,9 +136,10 @@ def a_restored_cluster_misses_its_backup_and_its_nodes(lab: Lab, _: float) -> No
     new.start_node(1)
     assert "newest backup: none" in new.ok("status", "--wait", "1m")
     assert [member["voter"] for member in new.status(0)["members"]] == [True, True]
-    assert f'kind="continuous"}} {MISSING_MS // 1000}' in new.get(0, "/metrics")
+    for at in 0, 1:
+        assert f'kind="continuous"}} {MISSING_MS // 1000}' in new.get(at, "/metrics"), at
     follow(new, lab.folder / "next")
-    until("the new backup", lambda: has_backup(new))
+    until("the new backup", lambda: has_backup(new) and "no continuous backup" not in new.ok("status"))
 
     old.ok("backup", lab.folder / "file")
     new = Cluster(lab, 1)
@@ -146,6 +148,40 @@ def a_restored_cluster_misses_its_backup_and_its_nodes(lab: Lab, _: float) -> No
     until("the missing file", lambda: age_ms(new, "file") == MISSING_MS)
     new.ok("backup", "--forget")
     assert age_ms(new, "file") is None
+
+
+def the_old_writer_stays_after_a_restore(lab: Lab, _: float) -> None:
+    cluster, place = with_journal(lab), lab.folder / "backup"
+    cluster.ok("pub", "journal", "old")
+    follower = follow(cluster, place)
+    cluster.nodes.pop().kill()
+    cluster.ok("restore", place, "--data-root", cluster.root, "--replace")
+    cluster.start().ok("pub", "journal", "new")
+    until("the advice", lambda: "another place" in follower.log.read_text())
+
+    def files() -> dict[Path, bytes]:
+        return {path: path.read_bytes() for path in place.rglob("*") if path.is_file()}
+
+    before = files()
+    # Nothing may happen, so there is no condition to wait for.
+    time.sleep(5)
+    assert follower.running.poll() is None and files() == before and age_ms(cluster) == MISSING_MS
+    old = place.rename(lab.folder / "old")
+    await_restorable(cluster, place)
+    assert [record["text"] for record in restored(lab, old)[0]] == ["old"]
+
+
+def an_unreadable_base_is_not_fresh_and_is_replaced(lab: Lab, _: float) -> None:
+    cluster, s3 = with_journal(lab), S3(lab)
+
+    def is_in_first_base(key: str) -> bool:
+        return any(Path(key).parent == Path(first).parent for first in s3.keys("/base/")[:1])
+
+    s3.rule = lambda request: DENIED if request.method == "GET" and is_in_first_base(request.key) else None
+    follower = cluster.spawn("backup", "--follow", PLACE)
+    until("a rising age", lambda: has_backup(cluster) and (age_ms(cluster) or 0) > 8000)
+    until("a fresh backup", lambda: bases(follower) == 2 and (age_ms(cluster) or 0) < 5000, 120)
+    assert restored(lab, PLACE) == ([], []) and all(request.method != "DELETE" for request in s3.seen)
 
 
 def a_bucket_without_a_base_is_reported_and_mended(lab: Lab, _: float) -> None:

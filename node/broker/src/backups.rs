@@ -54,6 +54,20 @@ impl Backups {
         });
     }
 
+    /// Returns whether a continuous backup, and whether a file, is expected and does not exist.
+    pub(crate) fn missing(&self) -> [bool; 2] {
+        let times = *self.times.borrow();
+        [times.continuous_us, times.file_us].map(|us| us == Times::MISSING)
+    }
+
+    /// Takes over the leader's [`Self::missing`], unless a backup has reported to this node itself.
+    pub(crate) fn note_missing(&self, continuous: bool, file: bool) {
+        self.times.send_modify(|times| {
+            times.continuous_us = times.continuous_us.or(Times::MISSING.filter(|_| continuous));
+            times.file_us = times.file_us.or(Times::MISSING.filter(|_| file));
+        });
+    }
+
     pub(crate) fn ages(&self, now_us: i64) -> Option<BackupAges> {
         let times = Some(*self.times.borrow()).filter(|times| *times != Times::default())?;
         let age_ms = |us: i64| {

@@ -46,7 +46,10 @@ const VERSION: u8 = 1;
 /// | 6 | and [`Request::FollowersRead`] |
 /// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
 /// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
-pub const FRAMES: u32 = 8;
+/// | 9 | and [`Request::MissingBackups`] |
+pub const FRAMES: u32 = 9;
+/// The first value of [`FRAMES`] that includes [`Request::MissingBackups`].
+pub const MISSING_BACKUPS_FRAMES: u32 = 9;
 /// The first value of [`FRAMES`] that includes [`Request::Configuration`].
 pub const CONFIGURATION_FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::DiskReport`].

@@ -77,6 +77,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::Entries { .. }
         | Request::Configuration { .. }
         | Request::Cut { .. }
+        | Request::MissingBackups { .. }
         | Request::Hello(_)
         | Request::History(_) => 0,
     }

@@ -143,12 +143,7 @@ impl Follower<'_> {
     /// Lets the pieces begin behind a new base, if they cannot go on. Returns whether the base follows a gap.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
-        if !is_own {
-            bail!(Mixing(format!(
-                "the nodes are in another cluster now; use another place than {}",
-                self.store
-            )));
-        }
+        ensure!(is_own, Changed::Cluster);
         progress.base_index = base.index;
         if progress.position.is_none() {
             if let Some(end) = progress.catalog.end().filter(|end| end.index > base.index) {

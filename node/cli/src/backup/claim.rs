@@ -37,7 +37,18 @@ const SETTLING: Duration = Duration::from_millis(300);
 #[error("{0}")]
 pub(super) struct Mixing(pub String);
 
-/// The place is not as this writer has left it, and must be read again.
+/// The place has the backup of another cluster. That ends a new writer. A running one waits, and writes nothing meanwhile.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{place} has the backup of the cluster {found}, and the nodes are in the cluster {own}, which is not backed up there; a restored cluster is a new one, too: start `wiber backup --follow` in another place, or move the old backup away"
+)]
+pub(super) struct Occupied {
+    place: String,
+    found: ClusterId,
+    own: ClusterId,
+}
+
+/// The place or the cluster is not as this writer has left it, so the place must be claimed again.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Changed {
     /// The place was emptied, or another writer has come and gone.
@@ -45,6 +56,8 @@ pub(super) enum Changed {
     Head(String),
     #[error("{fault}; taking a new base")]
     Lost { key: String, fault: String },
+    #[error("the nodes are in another cluster now")]
+    Cluster,
 }
 
 pub(super) struct Claim {
@@ -134,9 +147,11 @@ impl Claim {
     pub(super) fn take(store: &Store, cluster_id: ClusterId) -> anyhow::Result<(Self, Catalog)> {
         let old = Head::read(store)?.and_then(Result::ok);
         let refuse_other = |found: Option<ClusterId>| match found.filter(|found| *found != cluster_id) {
-            Some(other) => bail!(Mixing(format!(
-                "{store} has the backup of the cluster {other}, and the nodes are in the cluster {cluster_id}; a restored cluster is a new one, too: use another place"
-            ))),
+            Some(found) => bail!(Occupied {
+                place: store.to_string(),
+                found,
+                own: cluster_id
+            }),
             None => Ok(()),
         };
         refuse_other(old.as_ref().map(|head| head.cluster_id))?;

@@ -20,7 +20,7 @@ use wiber_state::Change;
 use super::{
     PAUSE,
     catalog::{Catalog, Listed, Moment},
-    claim::{Changed, Claim, Mixing},
+    claim::{self, Changed, Claim, Mixing, Occupied},
     nodes::{self, Fetched},
     progress::Progress,
     scrub::Scrub,
@@ -95,10 +95,21 @@ fn follow(
         });
         let (claim, progress) = match begun {
             Ok(begun) => begun,
-            Err(error) if error.is::<Mixing>() || (error.is::<Lasting>() && !has_begun) => return Err(error),
+            Err(error) if error.is::<Mixing>() => return Err(error),
+            Err(error) if !has_begun && (error.is::<Lasting>() || error.is::<Occupied>()) => {
+                return Err(error);
+            }
             Err(error) => {
+                let pause = if error.is::<Occupied>() {
+                    claim::beat_period(store)
+                } else {
+                    ROUND / 2
+                };
                 troubles.note(&Err(error), "");
-                thread::sleep(ROUND / 2);
+                let since = Instant::now();
+                while since.elapsed() < pause && !stops.load(Relaxed) {
+                    thread::sleep(PAUSE / 5);
+                }
                 continue;
             }
         };
@@ -122,7 +133,7 @@ fn follow(
         };
         let changed = error.downcast::<Changed>()?;
         warn(&changed.to_string());
-        has_begun = true;
+        (has_begun, troubles) = (true, Troubles::default());
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
@@ -178,7 +189,7 @@ impl Follower<'_> {
             }
             let round = self.store_piece(&mut node, with_ticks);
             let until = match round {
-                Err(error) if is_last || error.is::<Mixing>() => return Err(error),
+                Err(error) if is_last || error.is::<Mixing>() || error.is::<Changed>() => return Err(error),
                 Err(_) => Instant::now() + ROUND / 2,
                 Ok(false) if is_last => break,
                 Ok(false) => began + ROUND,
@@ -207,6 +218,7 @@ impl Follower<'_> {
                 self.progress.lock().position = None;
                 return Ok(false);
             }
+            Fetched::OtherCluster => bail!(Changed::Cluster),
             Fetched::Foreign(reason) => {
                 bail!(Mixing(format!("{reason}; use another place than {}", self.store)))
             }

@@ -46,6 +46,7 @@ pub(super) enum Fetched {
     Deleted,
     /// Why the nodes' log does not continue the backup's.
     Foreign(String),
+    OtherCluster,
 }
 
 fn none_of(what: &str, refusals: &[Refusal]) -> anyhow::Error {
@@ -191,9 +192,7 @@ pub(super) async fn piece(
     if let Some(refusal) = with(StatusCode::CONFLICT).next() {
         Ok(Fetched::Foreign(refusal.reason.clone()))
     } else if 2 * with(StatusCode::MISDIRECTED_REQUEST).count() > nodes.len() {
-        Ok(Fetched::Foreign(
-            "the nodes are in another cluster now".to_owned(),
-        ))
+        Ok(Fetched::OtherCluster)
     } else if with(StatusCode::GONE).next().is_some() {
         Ok(Fetched::Deleted)
     } else {

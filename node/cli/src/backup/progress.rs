@@ -34,6 +34,8 @@ pub(super) struct Progress {
     pub mending: Option<Vec<String>>,
     /// Set while the place cannot be checked: the time that the backup had reached by then.
     unchecked_from_us: Option<i64>,
+    /// The same, while a needed file cannot be read.
+    unread_from_us: Option<i64>,
     /// Pieces whose upload or deletion has failed. The place may have them anyway, so they are deleted with the others of their time.
     doubtful: Vec<Listed>,
 }
@@ -114,6 +116,7 @@ impl Progress {
             mending,
             base_index: 0,
             unchecked_from_us: None,
+            unread_from_us: None,
             doubtful: undeleted,
         }
     }
@@ -139,7 +142,7 @@ impl Progress {
             self.restorable()
                 .or_else(|| Some(self.catalog.reach(self.catalog.newest_base()?)))
         };
-        self.unchecked_from_us.or_else(|| Some(newest()?.time_us))
+        self.doubted_from_us().or_else(|| Some(newest()?.time_us))
     }
 
     pub(super) fn note_failed(&mut self, piece: Listed) {
@@ -150,6 +153,14 @@ impl Progress {
 
     pub(super) fn note_check(&mut self, has_passed: bool) {
         self.unchecked_from_us = self.reached_us().filter(|_| !has_passed);
+    }
+
+    pub(super) fn note_read(&mut self, has_passed: bool) {
+        self.unread_from_us = self.reached_us().filter(|_| !has_passed);
+    }
+
+    fn doubted_from_us(&self) -> Option<i64> {
+        self.unchecked_from_us.or(self.unread_from_us)
     }
 
     pub(super) fn needs_base(&self, keep: Duration) -> bool {
@@ -176,7 +187,7 @@ impl Progress {
     pub(super) fn take_outdated(&mut self, keep: Duration) -> Vec<String> {
         let mut keys = std::mem::take(&mut self.catalog.leftovers);
         // The newest moment counts as now. So nothing expires while the backup fails, or because of a wrong clock here.
-        let Some(newest) = self.restorable().filter(|_| self.unchecked_from_us.is_none()) else {
+        let Some(newest) = self.restorable().filter(|_| self.doubted_from_us().is_none()) else {
             return keys;
         };
         let catalog = &mut self.catalog;

@@ -2,6 +2,8 @@
 //!
 //! A busy cluster writes more files than that pace covers, so the times in the listing choose the next one. A file that
 //! something has overwritten has a new time, which is also unusually long after the time in its name.
+//!
+//! While a file cannot be read, the reported age rises. A new base leads past that file. The file stays, because it may be whole.
 
 use std::{
     cmp::Reverse,
@@ -12,17 +14,21 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    catalog::{Catalog, Moment, Parts},
+    catalog::{Catalog, Head, Moment, Parts},
     claim::Changed,
     follow::Follower,
     store::Store,
     troubles::Troubles,
 };
+use crate::output::warn;
 
 /// The time between two reads, and the bytes a second. A bucket gets 720 requests a day, for about 1 GB.
 const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
 const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
 const TURN: Duration = Duration::from_secs(1);
+/// A new base is taken after this many failed reads of one file. Each further time needs three times as many, so that a place that
+/// lets no base be read does not fill up with them.
+const FAILED_READS: u32 = 3;
 
 /// The greatest is read next.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,11 +114,17 @@ impl Follower<'_> {
         let is_newest = |base| self.progress.lock().catalog.newest_base() == Some(base);
         let (mut troubles, mut pause, mut due) = (Troubles::default(), TURN, Instant::now());
         let mut checksums = None::<(Moment, Vec<u32>)>;
+        let (mut unread, mut failures, mut patience) = (None::<(Moment, String)>, 0, FAILED_READS);
         while self.pause(std::mem::replace(&mut pause, TURN)) {
             let mut scrub = self.scrub.lock();
             let (base, list) = (scrub.base, Catalog::base_key(self.cluster_id, scrub.base, None));
             checksums = checksums.filter(|(of, _)| *of == base);
+            let again = unread.take().filter(|(of, _)| *of == base).map(|(_, key)| key);
+            if again.is_none() {
+                failures = 0;
+            }
             let next = match checksums {
+                _ if again.is_some() => again,
                 Some(_) => scrub.take_next(Instant::now() < due),
                 None => Some(list.clone()),
             };
@@ -139,8 +151,20 @@ impl Follower<'_> {
                 self.scrub.lock().found = Some(Changed::Lost { key, fault });
                 return;
             }
+            self.progress.lock().note_read(checked.is_ok());
             troubles.note(&checked.map(drop), "files are read again");
             pause = period;
+            if troubles.has_any() {
+                // A new base does not help if the whole place fails.
+                failures += u32::from(Head::read(store).is_ok());
+                if failures >= patience {
+                    warn(&format!("{store}/{key} cannot be read; taking a new base"));
+                    self.progress.lock().mending.get_or_insert_default();
+                    patience = patience.saturating_mul(FAILED_READS);
+                }
+                pause = period.min(2 * TURN * (failures + 1));
+                unread = Some((base, key));
+            }
         }
     }
 }

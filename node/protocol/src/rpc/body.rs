@@ -402,6 +402,11 @@ pub enum Request {
     Cut {
         offset: u64,
     },
+    /// The leader tells a joining node which kinds of backups the cluster expects and does not have.
+    MissingBackups {
+        continuous: bool,
+        file: bool,
+    },
 }
 
 /// The body of a response.
@@ -436,6 +441,7 @@ pub enum Response {
     Configuration(Option<Arc<FileSummary>>),
     /// The next bytes of the snapshot. Empty at its end.
     Cut(Bytes),
+    MissingBackups,
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -486,6 +492,7 @@ impl Request {
             | Self::DiskReport { .. }
             | Self::Entries { .. }
             | Self::Configuration { .. }
+            | Self::MissingBackups { .. }
             | Self::Cut { .. } => RpcKind::History,
         }
     }
@@ -510,6 +517,7 @@ impl Response {
             | Self::DiskReport(_)
             | Self::Entries(_)
             | Self::Configuration(_)
+            | Self::MissingBackups
             | Self::Cut(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })

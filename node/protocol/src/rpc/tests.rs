@@ -373,10 +373,15 @@ fn an_older_version_takes_a_pinned_node_for_one_that_reads_no_newer_format() {
 }
 
 #[test]
-fn the_frames_for_a_snapshot_decode_to_themselves() {
+fn the_frames_for_a_snapshot_and_for_backups_decode_to_themselves() {
     for body in [
         Body::Request(Request::Cut { offset: 1 << 40 }),
         Body::Response(Response::Cut("part".into())),
+        Body::Request(Request::MissingBackups {
+            continuous: true,
+            file: false,
+        }),
+        Body::Response(Response::MissingBackups),
     ] {
         let frame = Frame {
             header: header(),

@@ -56,6 +56,7 @@ wire! { Fixed:
         19 => Cut { offset },
         24 => Configuration { known },
         31 => DiskReport { spends_reserve },
+        33 => MissingBackups { continuous, file },
     }
     enum Response {
         1 => Probe(reply),
@@ -76,6 +77,7 @@ wire! { Fixed:
         19 => Cut(bytes),
         24 => Configuration(summary as Compact),
         31 => DiskReport(report),
+        33 => MissingBackups,
         255 => Refused(reason),
     }
     struct DiskReport { spare_bytes, log_bytes, capacity_bytes, copy_bytes, end_index }

@@ -6,11 +6,13 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use anyhow::Context as _;
 use parking_lot::Mutex;
 use wiber_protocol::{
     ids::RaftId,
     members::Change,
-    rpc::{JoinReply, JoinRequest},
+    membership::Member,
+    rpc::{JoinReply, JoinRequest, MISSING_BACKUPS_FRAMES, Request},
 };
 
 use super::{
@@ -206,9 +208,10 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
             anyhow::bail!(reason);
         }
         tracing::info!(target: "raft", "adding {name} as a learner, with Raft id {id}");
-        replica.raft.add_learner(id, join.member).await?;
+        replica.raft.add_learner(id, join.member.clone()).await?;
     }
     await_caught_up(replica, id).await?;
+    tell_missing_backups(replica, id, &join.member).await?;
     let requested = requested.get().map(|requested| requested.change);
     let promotion = |state: RaftState<'_>| Promotion::new(state, id, &name, requested.as_ref());
     let mut next = replica.raft.state(promotion)?;
@@ -219,6 +222,24 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     }
     replica.raft.set_voters(&next.voters, &next.known).await?;
     Ok(true)
+}
+
+/// Only the first node of a restored cluster knows that its backup is missing. The alert must not depend on that node.
+async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) -> anyhow::Result<()> {
+    const LOST: &str = "the connection to it was lost";
+    let [continuous, file] = replica.backups.missing();
+    if continuous || file {
+        let link = replica.links.get(member).context(LOST)?;
+        if link.connected().context(LOST)?.frames() >= MISSING_BACKUPS_FRAMES {
+            link.call(
+                Request::MissingBackups { continuous, file },
+                Some(id),
+                CATCH_UP_TIMEOUT,
+            )
+            .await?;
+        }
+    }
+    Ok(())
 }
 
 /// The membership change that makes a joining node a voter.
@@ -251,7 +272,7 @@ impl Promotion {
                     .and_then(|id| state.member(id))
                     .is_none_or(|own| own.name != *replaced)
             });
-        let is_former = |(known, member): &(RaftId, &wiber_protocol::membership::Member)| {
+        let is_former = |(known, member): &(RaftId, &Member)| {
             *known != id && (member.name == name || Some(member.name.as_str()) == replaced)
         };
         let former: BTreeSet<RaftId> = state

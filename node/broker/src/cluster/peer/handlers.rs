@@ -191,6 +191,10 @@ impl Handlers {
                 spends_reserve,
                 replica.timings,
             ))),
+            Request::MissingBackups { continuous, file } => {
+                replica.backups.note_missing(continuous, file);
+                Ok(Response::MissingBackups)
+            }
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
             | Request::Join(_)
