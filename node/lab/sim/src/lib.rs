@@ -28,6 +28,7 @@ pub mod mutants;
 pub mod network;
 mod printed;
 pub mod process;
+mod restore_queue;
 mod restored;
 pub mod run;
 mod settings;

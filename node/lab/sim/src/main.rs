@@ -43,6 +43,9 @@ struct Args {
     /// Run jobs with steps, signals and children, instead of the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue"])]
     steps: bool,
+    /// Bring a queue back from a backup, instead of all other workloads and faults
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps"])]
+    restore_queue: bool,
     /// Break this guarantee on purpose, to see that a check fails
     #[arg(long, value_enum)]
     broken: Option<Broken>,
@@ -71,6 +74,7 @@ impl Args {
             (_, true, _) => " --filling",
             (.., true) => " --full-queue",
             _ if self.steps => " --steps",
+            _ if self.restore_queue => " --restore-queue",
             _ => "",
         }
     }
@@ -85,6 +89,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::full_queue(plan)
     } else if args.steps {
         run::steps(plan)
+    } else if args.restore_queue {
+        run::restore_queue(plan)
     } else {
         run::run(plan)
     }

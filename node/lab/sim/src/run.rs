@@ -24,7 +24,7 @@ use crate::{
     filling, firewall, full_disk, full_queue, full_work_queue, fuzz, hung_disk,
     mutants::{self, Broken},
     network::Noise,
-    process, restored, say,
+    process, restore_queue, restored, say,
     settings::{Nats, Settings, Sweeps},
     settle,
     steady::progress,
@@ -87,12 +87,29 @@ pub fn run(plan: Plan) -> Outcome {
 
 /// Like [`run`], with clients that use steps, signals and children.
 pub fn steps(plan: Plan) -> Outcome {
-    // A thread keeps tiny sweeps for good, so each simulation gets its own.
-    let simulate = move || {
+    in_own_thread(move || {
         run_with(Settings::with_steps(plan.seed), plan, async |world| {
             whole(world).await;
         })
-    };
+    })
+}
+
+/// Brings a queue back from a backup, as `wiber restore --topic` does.
+pub fn restore_queue(plan: Plan) -> Outcome {
+    in_own_thread(move || {
+        run_with(Settings::with_restores(plan.seed), plan, async |world| {
+            let cluster = restore_queue::cluster(world);
+            cluster.start_unwatched();
+            if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+                return world.fail("the cluster did not form in time".to_owned());
+            }
+            restore_queue::run(&cluster).await;
+        })
+    })
+}
+
+/// A thread keeps tiny sweeps for good, so each simulation that may have them gets its own.
+fn in_own_thread(simulate: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     std::thread::spawn(simulate)
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -136,6 +136,17 @@ impl Settings {
         settings
     }
 
+    /// Returns the settings of a simulation with `--restore-queue`. With tiny sweeps, a small queue takes many entries.
+    pub(crate) fn with_restores(seed: u64) -> Self {
+        let mut settings = Self::without_nats(seed);
+        settings.use_steps(if seed % 4 == 3 {
+            Sweeps::Usual
+        } else {
+            Sweeps::Tiny
+        });
+        settings
+    }
+
     pub(crate) fn use_steps(&mut self, sweeps: Sweeps) {
         (self.steps, self.format_2_after, self.window) = (Some(sweeps), None, WindowLimits::DEFAULT);
         (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());

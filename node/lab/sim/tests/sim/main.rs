@@ -11,6 +11,7 @@ mod healthy;
 mod hung_disks;
 mod imports;
 mod mutants;
+mod restore_queue;
 mod restored;
 mod session;
 mod steps;

@@ -1,0 +1,295 @@
+//! Brings a queue with jobs in every state back from a backup, as `wiber restore --topic` does. Some restores are abandoned first.
+//! Between the requests, leaders fail, nodes start from snapshots, and the disks become full.
+//!
+//! - An unfinished restore takes no job and delivers none. It shows a job as it was, or not at all.
+//! - An abandoned restore leaves nothing, also on full disks.
+//! - After a complete restore, every node shows the jobs of the backup. The undone ones run once, and no others.
+
+mod backup;
+mod jobs;
+mod oracle;
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use wiber_broker::{RestoreError, platform::runtime};
+use wiber_protocol::{
+    config::Retention,
+    record::{Batch, Record},
+    restore::{Request, Standing},
+    upkeep::NEWEST_LOG_FORMAT,
+};
+use wiber_state::WindowLimits;
+
+use self::{backup::Backup, jobs::Jobs, oracle::Oracle};
+use crate::{
+    cleaning,
+    cluster::Cluster,
+    count::Count,
+    dice::Dice,
+    host::{End, Host},
+    say,
+    settings::SMALL_RESERVE_BYTES,
+    wait::until,
+    world::World,
+};
+
+const QUEUE: &str = "mails";
+/// The timeout of one attempt, and of a request with all its repeats.
+const ANSWER: Duration = Duration::from_secs(7);
+const PATIENCE: Duration = Duration::from_mins(1);
+const PAUSE: Duration = Duration::from_millis(200);
+
+type Checked<T = ()> = Result<T, String>;
+
+/// How a restore ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Complete,
+    /// The command gives up, as after Ctrl-C.
+    Interrupted,
+    /// It gives up because all disks are full.
+    FullDisks,
+    /// It is killed, and the next restore takes the topics over.
+    Killed,
+    /// It is killed, and an operator deletes the queue.
+    Deleted,
+}
+
+pub(crate) fn cluster(world: &World) -> Cluster {
+    let cluster = Cluster::calm(world.clone(), 3, Retention::default(), WindowLimits::DEFAULT);
+    for host in cluster.hosts.iter() {
+        host.first_log_format.store(NEWEST_LOG_FORMAT, Relaxed);
+        host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
+    }
+    cluster
+}
+
+pub(crate) async fn run(cluster: &Cluster) {
+    let result = tokio::select! {
+        biased;
+        failure = oracle::watch_invariants(cluster) => Err(failure),
+        result = Box::pin(check(cluster)) => result,
+    };
+    if let Err(failure) = result {
+        cluster.world.fail(failure);
+    }
+}
+
+async fn check(cluster: &Cluster) -> Checked {
+    let dice = Dice::new(cluster.world.seed(), "restore queue", 0);
+    let name = dice.pick(&[QUEUE, "copy"]);
+    let jobs = Box::pin(Jobs::make(cluster, &dice))
+        .await
+        .map_err(|error| format!("cannot fill the queue: {error:#}"))?;
+    let restorer = Restorer {
+        cluster,
+        oracle: Oracle::new(cluster, name, jobs.ids()).await?,
+        backup: Backup::take(cluster, name).map_err(|error| format!("cannot make a backup: {error:#}"))?,
+        dice,
+    };
+    let abandoned = [
+        Ending::Interrupted,
+        Ending::FullDisks,
+        Ending::Killed,
+        Ending::Deleted,
+    ];
+    for token in 1..=2 {
+        restorer.restore(token, restorer.dice.pick(&abandoned)).await?;
+    }
+    restorer.restore(3, Ending::Complete).await?;
+    restorer.heal().await?;
+    restorer.oracle.check_complete().await?;
+    Box::pin(jobs.work_off(cluster, name))
+        .await
+        .map_err(|error| format!("after the restore: {error:#}"))
+}
+
+struct Restorer<'a> {
+    cluster: &'a Cluster,
+    oracle: Oracle<'a>,
+    backup: Backup,
+    dice: Dice,
+}
+
+/// Returns `None` if the node does not answer.
+async fn send(host: &Host, records: &[Record]) -> Option<Result<Standing, RestoreError>> {
+    let (session, process) = (host.session()?, host.process()? as Arc<dyn runtime::Process>);
+    let batch = Batch {
+        clock_ms: 0,
+        records: records.to_vec(),
+    };
+    let request = Request {
+        batches: vec![batch.encode()],
+    };
+    let answer = runtime::spawn_in(&process, async move { session.restore(request).await });
+    timeout(ANSWER, answer).await.ok()?.ok()
+}
+
+impl Restorer<'_> {
+    async fn restore(&self, token: u64, ending: Ending) -> Checked {
+        let (dice, export) = (&self.dice, &self.backup.export);
+        let first = [export.begin(token, true)];
+        let Standing::Unfinished(begun) = self.commit(&first).await? else {
+            return Err("a restore does not begin".to_owned());
+        };
+        let batches = self.backup.batches(token, begun)?;
+        let count = batches.len();
+        // The joins and the groups are in the last batches.
+        let moment = || count - 1 - dice.index(dice.pick(&[count, count.min(8)]));
+        let (sent, unsent) = batches.split_at(if ending == Ending::Complete {
+            count
+        } else {
+            moment()
+        });
+        let (faults, mut standing) = ([moment(), moment(), moment()], Standing::Unfinished(begun));
+        say!(
+            self.cluster.world,
+            "RUN",
+            "restore {token} ends after {} of {count} batches: {ending:?}",
+            sent.len()
+        );
+        for (at, batch) in sent.iter().enumerate() {
+            if faults.contains(&at) {
+                self.heal().await?;
+                self.oracle.check_unfinished().await?;
+                self.disturb(batch).await?;
+            }
+            standing = self.commit(batch).await?;
+        }
+        match ending {
+            Ending::Complete if standing == Standing::Complete => return Ok(()),
+            Ending::Complete => return Err(format!("a restore ends as {standing:?}")),
+            Ending::Killed => return Ok(()),
+            Ending::Interrupted => _ = self.commit(&[export.abort(token)]).await?,
+            Ending::Deleted => {
+                self.heal().await?;
+                self.oracle.delete().await?;
+            }
+            Ending::FullDisks => {
+                self.heal().await?;
+                self.fill_disks(sent.last().map_or(&first[..], Vec::as_slice))
+                    .await?;
+                self.commit(&[export.abort(token)]).await?;
+            }
+        }
+        // Late copies of its requests must not revive the restore.
+        for late in [&first[..], &unsent[0]] {
+            if let Some(Ok(standing)) = send(self.any_host(), late).await {
+                return Err(format!("an abandoned restore goes on as {standing:?}"));
+            }
+        }
+        // Only a majority spends its reserve on a deletion.
+        let nodes = self.cluster.hosts.len();
+        if ending == Ending::FullDisks {
+            self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;
+        }
+        self.heal().await?;
+        self.oracle.check_nothing_is_left(nodes).await
+    }
+
+    fn any_host(&self) -> &Host {
+        &self.cluster.hosts[self.dice.index(self.cluster.hosts.len())]
+    }
+
+    /// Repeats a request until a node has committed it. Sometimes two copies are under way.
+    async fn commit(&self, records: &[Record]) -> Checked<Standing> {
+        let (began, mut reason) = (Instant::now(), "no answer".to_owned());
+        while began.elapsed() < PATIENCE {
+            let copies = (0..self.dice.pick(&[1, 1, 1, 2])).map(|_| send(self.any_host(), records));
+            let mut committed = None;
+            for answer in join_all(copies).await.into_iter().flatten() {
+                match answer {
+                    Ok(standing) => committed = Some(standing),
+                    Err(RestoreError::NotNow(why)) => reason = why,
+                    Err(error) => return Err(format!("a restore is refused: {error}")),
+                }
+            }
+            if let Some(standing) = committed {
+                self.cluster.world.count(Count::Operations);
+                return Ok(standing);
+            }
+            sleep(PAUSE).await;
+        }
+        Err(format!("no node takes a restore: {reason}"))
+    }
+
+    /// Ends all faults, and waits until every node serves.
+    async fn heal(&self) -> Checked {
+        self.cluster.heal();
+        sleep(PAUSE).await;
+        timeout(PATIENCE, until(|| self.cluster.is_whole()))
+            .await
+            .map_err(|_| "the cluster does not recover")?;
+        self.oracle.await_service().await
+    }
+
+    /// Injects one fault around the `next` batch.
+    async fn disturb(&self, next: &[Record]) -> Checked {
+        let (cluster, dice, hosts) = (self.cluster, &self.dice, &self.cluster.hosts);
+        let leader = hosts.iter().find(|host| host.leads()).unwrap_or(&hosts[0]);
+        let under_way = async || drop(timeout(dice.pause(0, 6), send(self.any_host(), next)).await);
+        match dice.between(0, 5) {
+            0 => {
+                under_way().await;
+                leader.held_down.store(true, Relaxed);
+                leader.order(dice.pick(&[End::Kill, End::PowerLoss]));
+            }
+            1 => {
+                under_way().await;
+                hosts.iter().for_each(|host| host.order(End::PowerLoss));
+            }
+            2 => {
+                under_way().await;
+                say!(cluster.world, "RUN", "cuts {} off", leader.name);
+                for other in hosts.iter().filter(|host| host.index != leader.index) {
+                    cluster.network.block(leader.index, other.index);
+                    cluster.network.block(other.index, leader.index);
+                }
+            }
+            3 => {
+                self.fill_disks(next).await?;
+                cluster.heal();
+            }
+            _ => {
+                // The node gets the unfinished restore from a snapshot.
+                let end = leader.replica().map(|replica| replica.applied_index());
+                let is_cut =
+                    |host: &Arc<Host>| host.replica().and_then(|of| Some(of.log().purged()?.1)) >= end;
+                if cleaning::erase(cluster).await.is_some() {
+                    timeout(PATIENCE, until(|| hosts.iter().all(is_cut)))
+                        .await
+                        .map_err(|_| "the log is not cut during a restore")?;
+                }
+                self.any_host().order(End::Wipe);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets another program fill all disks, and sends a batch. It must wait, unless cleaning has just freed space.
+    async fn fill_disks(&self, batch: &[Record]) -> Checked {
+        let (hosts, began) = (&self.cluster.hosts, Instant::now());
+        let message = format!("PUB logs {}", "x".repeat(2_000));
+        loop {
+            hosts.iter().for_each(|host| host.set_free_bytes(Some(0)));
+            let answer = oracle::ask(self.cluster, self.any_host().index, &message).await;
+            if answer.is_some_and(|line| line.contains("disk is full")) {
+                break;
+            }
+            if began.elapsed() > PATIENCE {
+                return Err("the disks do not become full".to_owned());
+            }
+            sleep(PAUSE / 10).await;
+        }
+        say!(self.cluster.world, "RUN", "the disks are full");
+        match send(self.any_host(), batch).await {
+            None | Some(Ok(_) | Err(RestoreError::NotNow(_))) => Ok(()),
+            Some(answer) => Err(format!("full disks answer a restore with {answer:?}")),
+        }
+    }
+}

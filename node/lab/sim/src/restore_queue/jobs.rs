@@ -1,0 +1,191 @@
+//! The users of the queue. They bring jobs into every state before the backup, and work off the restored ones. No fault disturbs
+//! them, so they know exactly which jobs must run.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::Relaxed,
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use tokio::time::sleep;
+use wiber_client::{
+    Client, JobFailure, JobValue, NewJob, Order, Piece, QUEUE_GROUP, QueueChanges, Step, WorkerInfo,
+};
+
+use super::QUEUE;
+use crate::{clients::Clients, cluster::Cluster, dice::Dice};
+
+/// No simulation lasts this long.
+const NEVER_MS: u64 = 3_600_000;
+/// A queue that delivers nothing for this long has nothing to do.
+const QUIET: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Done,
+    Dead,
+    Retrying,
+    Running,
+    /// It sleeps until its children have ended.
+    Parent,
+    Waiting,
+    Cancelled,
+    Delayed,
+    /// Cancelled during its delay.
+    Withdrawn,
+}
+
+/// The jobs by their ids.
+#[derive(Default)]
+pub(super) struct Jobs {
+    fates: BTreeMap<String, Fate>,
+    children: BTreeMap<String, Vec<String>>,
+}
+
+fn client(cluster: &Cluster, number: u64) -> anyhow::Result<Client> {
+    let (clients, mut worker) = (Clients::idle(cluster, 0), WorkerInfo::default());
+    clients.winding_down.store(true, Relaxed);
+    (worker.name, worker.knows_steps) = ("mailer".to_owned(), true);
+    Ok(clients.library_client("mailer", number).as_worker(worker)?)
+}
+
+impl Jobs {
+    pub(super) fn ids(&self) -> Vec<String> {
+        self.fates.keys().cloned().collect()
+    }
+
+    pub(super) async fn make(cluster: &Cluster, dice: &Dice) -> anyhow::Result<Self> {
+        let (client, mut jobs, mut changes) = (client(cluster, 0)?, Self::default(), QueueChanges::default());
+        changes.keep_done_ms = Some(NEVER_MS);
+        let group = &mut changes.group;
+        (group.ack_timeout_ms, group.backoff_ms) = (Some(NEVER_MS), Some(vec![NEVER_MS]));
+        (group.lanes, group.order) = (Some(dice.pick(&[0, 1])), dice.permille(500).then_some(Order::Key));
+        let priority = if group.order.is_some() {
+            0
+        } else {
+            dice.pick(&[0, 1])
+        };
+        client.declare_queue(QUEUE, changes).await?;
+        let count = dice.between(10, 20);
+        let job = |key: u64| {
+            let job = NewJob::new("m".repeat(dice.pick(&[1, 600])));
+            job.key(format!("lane{}.{key}", key % 3))
+                .priority(dice.pick(&[0, priority]))
+        };
+        let delivered = [
+            Fate::Done,
+            Fate::Dead,
+            Fate::Retrying,
+            Fate::Running,
+            Fate::Parent,
+        ];
+        for (key, fate) in (0..count).zip(delivered.into_iter().cycle()) {
+            Box::pin(client.enqueue(QUEUE, job(key))).await?;
+            let size = if fate == Fate::Parent {
+                dice.pick(&[1, 2, 9])
+            } else {
+                0
+            };
+            let parent = Box::pin(jobs.answer_next(&client, fate, size)).await?;
+            for position in 0..size {
+                let fate = if position % 2 == 0 {
+                    Fate::Retrying
+                } else {
+                    Fate::Done
+                };
+                let child = Box::pin(jobs.answer_next(&client, fate, 0)).await?;
+                jobs.children.entry(parent.clone()).or_default().push(child);
+            }
+        }
+        // These have the same keys, so some wait for locks.
+        let undelivered = [Fate::Waiting, Fate::Cancelled, Fate::Delayed, Fate::Withdrawn];
+        for (key, fate) in (0..count).zip(undelivered.into_iter().cycle()) {
+            let mut job = job(key);
+            if matches!(fate, Fate::Delayed | Fate::Withdrawn) {
+                job = job.delay(Duration::from_millis(NEVER_MS));
+            }
+            let job = Box::pin(client.enqueue(QUEUE, job)).await?;
+            if matches!(fate, Fate::Cancelled | Fate::Withdrawn) {
+                job.cancel().await?;
+            }
+            jobs.fates.insert(job.id().to_owned(), fate);
+        }
+        // The leader writes the dead letters.
+        sleep(QUIET / 2).await;
+        Ok(jobs)
+    }
+
+    /// Pulls a job, gives it its fate, and returns its id.
+    async fn answer_next(&mut self, client: &Client, fate: Fate, children: usize) -> anyhow::Result<String> {
+        let group = client.group(QUEUE, QUEUE_GROUP);
+        let job = group.pull(1, QUIET).await?.pop().context("no job is delivered")?;
+        let (receipt, failure) = (
+            job.receipt.as_deref().unwrap_or_default(),
+            JobFailure::new("bounced"),
+        );
+        match fate {
+            Fate::Done => {
+                _ = Box::pin(group.done(receipt, &JobValue::new(job.id.clone()), &[], None)).await?;
+            }
+            Fate::Dead => group.fail(receipt, &failure.reject()).await?,
+            Fate::Retrying => group.fail(receipt, &failure).await?,
+            Fate::Parent => {
+                let piece = Piece {
+                    from: 0,
+                    has_more: false,
+                    is_detached: false,
+                };
+                let children: Vec<_> = (0..children).map(|_| NewJob::new("child").to(QUEUE)).collect();
+                Box::pin(group.step(receipt, &Step::join("parts", piece, children))).await?;
+            }
+            _ => {}
+        }
+        self.fates.insert(job.id.clone(), fate);
+        Ok(job.id.clone())
+    }
+
+    /// Resumes the restored queue. Fails unless each undone job runs once, and none before its time.
+    pub(super) async fn work_off(&self, cluster: &Cluster, queue: &str) -> anyhow::Result<()> {
+        let client = client(cluster, 1)?;
+        let group = client.group(queue, QUEUE_GROUP);
+        let with = |fates: &[Fate]| -> BTreeSet<_> {
+            self.fates
+                .keys()
+                .filter(|id| fates.contains(&self.fates[*id]))
+                .cloned()
+                .collect()
+        };
+        let mut due = BTreeSet::new();
+        let mut work = async |further: BTreeSet<String>| {
+            due.extend(further);
+            while let Some(job) = group.pull(1, QUIET).await?.pop() {
+                let has_open_child = self
+                    .children
+                    .get(&job.id)
+                    .into_iter()
+                    .flatten()
+                    .any(|id| due.contains(id));
+                ensure!(
+                    due.remove(&job.id) && !has_open_child,
+                    "the job {} must not run now: {:?}",
+                    job.id,
+                    self.fates.get(&job.id)
+                );
+                group
+                    .finish(job.receipt.as_deref().unwrap_or_default(), &[])
+                    .await?;
+            }
+            Ok(due.clone())
+        };
+        work(BTreeSet::new()).await?;
+        group.resume().await?;
+        work(with(&[Fate::Waiting, Fate::Running])).await?;
+        for id in with(&[Fate::Retrying, Fate::Delayed]) {
+            client.job(queue, &id).retry().await?;
+        }
+        let left = work(with(&[Fate::Retrying, Fate::Delayed, Fate::Parent])).await?;
+        ensure!(left.is_empty(), "these undone jobs never run: {left:?}");
+        Ok(())
+    }
+}
