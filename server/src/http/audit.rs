@@ -54,7 +54,12 @@ const ROUTINE: &[&str] = &[
     "/logout",
 ];
 /// The ends of the paths whose argument `id` is a part of a message, which no line shows.
-const JOB_REQUESTS: [&str; 4] = ["/job/cancel", "/job/retry", "/api/fn/cancel_job", "/api/fn/retry_job"];
+const JOB_REQUESTS: [&str; 4] = [
+    "/job/cancel",
+    "/job/retry",
+    "/api/fn/cancel_job",
+    "/api/fn/retry_job",
+];
 /// The socket whose parameters can change the settings of a group.
 const MEMBER_SOCKET: &str = "/live/records/{pattern}";
 /// The arguments in a larger body are not shown.

@@ -11,7 +11,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use wiber_api::role::UserRole;
-use wiber_client::{Group, JobHandle, JobProgress, JobSignal, JobStep, Piece, Publish, Step, StepKind, Stepped};
+use wiber_client::{
+    Group, JobHandle, JobProgress, JobSignal, JobStep, Piece, Publish, Step, StepKind, Stepped,
+};
 use wiber_protocol::{job::MAX_WAIT_MS, line::check_name};
 
 use super::{enqueue::FurtherJob, handle, no_job, queue_error};
