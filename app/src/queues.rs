@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    attention::{backlog, harms},
+    attention::backlog,
     words::{counted, encoded, grouped, per_second},
 };
 use wiber_protocol::{
@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    group::is_bad,
+    group::{is_bad, queue_clause},
     markup::{Markup, markup},
     names::Slowest,
     pages,
@@ -50,9 +50,10 @@ const SHORT_LIST: usize = 8;
 fn state(queue: &QueueRow) -> Markup {
     let (of, counts) = (&queue.progress, queue.counts);
     if !of.harms.is_empty() {
+        let harms: Vec<_> = of.harms.iter().map(|harm| queue_clause(*harm, of)).collect();
         return markup!(
             "<b class=alarm>{}</b>{}",
-            harms(of),
+            harms.join("; "),
             text_if(queue.paused, ", paused")
         );
     }

@@ -87,11 +87,8 @@ pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
         format!("/api/overview/schedules?{}", given.collect::<Vec<_>>().join("&"))
     });
     let date = move |ms| {
-        format!(
-            "{} {}",
-            Zone(live.utc_offset_min()).date(ms).0,
-            to_the_second(live, ms)
-        )
+        let zone = Zone(live.utc_offset_min());
+        format!("{} {} {}", zone.date(ms).0, to_the_second(live, ms), zone.name())
     };
     let row = move |of: &ScheduleDetails| {
         let is_queue = queues.read().contains(&of.topic) || of.runs.iter().any(|run| run.state.is_some());

@@ -64,7 +64,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
 
   for (const [name, headline, gloss] of [
     ['sms', /jobs wait \(the group’s rate\)/, /rate 1\/2 s holds the jobs back/],
-    ['invoices', /job 7 has failed \d+ times: no tax id/, /cancel it/],
+    ['invoices', /a job has failed \d+ times: no tax id/, /cancel it/],
     ['reports', /a worker hangs/, /restart it/],
     ['thumbnails', /no worker for 5\sjobs/, /next worker/],
     ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],

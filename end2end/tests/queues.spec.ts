@@ -96,7 +96,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await enter('button', 'retry job ..');
     await expect(region('Jobs')).toContainText(/Retried 1\sjob/);
     await enter('link', '1 retrying');
-    await enter('button', 'cancel: all 1 retrying');
+    await enter('button', 'cancel all 1 retrying');
     await enter('button', 'Yes, cancel');
     await expectCounts('12 1 1 0 1 1 1 1 0');
     await expect(region('Jobs')).toContainText(/Cancelled 1\sjob/);
@@ -107,7 +107,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await expect(jobs).toContainText(['later-1', 'later-0']);
     await region('Jobs').getByLabel('find').fill('remind');
     await page.keyboard.press('Enter');
-    await enter('button', 'cancel: all delayed jobs that contain “remind”');
+    await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
     // The page allows a second for the age of its figures.
     await page.waitForTimeout(1_500);

@@ -1,7 +1,7 @@
 //! What happens in a group and why: a clause for the headline, and the sentences below it.
 
 use wiber_api::{
-    attention::{backlog, clause, harms, jobs},
+    attention::{backlog, clause, jobs},
     bidi::isolated,
     words::{counted, grouped, list, roughly},
 };
@@ -30,6 +30,26 @@ pub(super) struct Causes {
 
 pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
+}
+
+/// Names a harm of a queue, whose pages speak of neither offsets nor dead letters.
+pub(crate) fn queue_clause(harm: Harm, of: &Progress) -> String {
+    match harm {
+        Harm::Dead => counted(of.counts.dead, "dead job", "dead jobs"),
+        Harm::Hung if of.timeouts == 0 => {
+            format!("a worker may hang: a job has run for {}", roughly(of.longest_ms))
+        }
+        Harm::Poison => format!("a job has failed {} times", grouped(of.most_failures)),
+        _ => clause(harm, of),
+    }
+}
+
+fn clause_for(group: &GroupReport, harm: Harm, of: &Progress) -> String {
+    if group.summary.group == QUEUE_GROUP {
+        queue_clause(harm, of)
+    } else {
+        clause(harm, of)
+    }
 }
 
 /// Returns a clause about the group that is worst off, if any group needs attention.
@@ -88,7 +108,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
     );
     [
-        clause(*worst, &of) + &text_if(has_error, because),
+        clause_for(group, *worst, &of) + &text_if(has_error, because),
         text_if(group.summary.paused, ", paused"),
     ]
 }
@@ -164,10 +184,10 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
             .to_owned();
     }
     let others = |harms: Vec<Harm>, lead| {
-        let text = self::harms(&Progress {
-            harms,
-            ..summary.progress().into_owned()
-        });
+        let each = harms
+            .into_iter()
+            .map(|harm| clause_for(group, harm, &summary.progress()));
+        let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
     // The jobs that such a headline names get no further attempt.

@@ -22,7 +22,7 @@ use crate::{
 };
 
 fn backoff(config: &GroupConfig) -> String {
-    if config.backoff_ms.is_empty() {
+    if config.backoff_ms.is_empty() || config.max_deliveries == 1 {
         return String::new();
     }
     let delays: Vec<_> = config.backoff_ms.iter().copied().map(exact_span).collect();

@@ -7,7 +7,7 @@ use wiber_protocol::{job::JobStatus, jobs::JobState};
 
 use super::{Address, Board, api_path};
 use crate::{
-    group::actions::{self, Chosen, Filter, Request, label},
+    group::actions::{self, Chosen, Filter, Request},
     pages,
     reactive::memo,
     role::may,
@@ -108,7 +108,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
             let offered = move || request(board, place, has_jobs.get()).filter(|_| is_applied());
             let words = text(move || {
                 offered()
-                    .map(|of| format!("{}: {}", label(of.verb), of.name))
+                    .map(|of| format!("{} {}{}", of.verb, of.name, text_if(of.verb == "run", " now")))
                     .unwrap_or_default()
             });
             button("word for-all", words, move || {
