@@ -35,7 +35,6 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   };
   await page.evaluate(() => window.scrollTo(0, 0));
   await picture('cluster', 'light');
-  await picture('cluster', 'dark');
   await dashboard.open('/timeline');
   await dashboard.pause();
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
@@ -43,8 +42,8 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await publisher.stop();
 });
 
-test('screenshots of a stuck order', async ({ cluster, dashboard, page }) => {
-  test.setTimeout(90_000);
+test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) => {
+  test.setTimeout(300_000);
   await cluster.startNodes();
   await dashboard.open();
   await dashboard.press('Start sample traffic');
@@ -56,6 +55,22 @@ test('screenshots of a stuck order', async ({ cluster, dashboard, page }) => {
   await page.getByRole('link', { name: 'job 12' }).first().click();
   await expect(page.getByText('It holds up')).toBeVisible();
   await page.screenshot({ path: `${FOLDER}/life-light.png`, fullPage: true });
+
+  await page.keyboard.type('gq');
+  // By the third run of its schedule, which dies, the mailer has also got its slow version.
+  await expect(page.getByRole('link', { name: /^dead, / })).toBeVisible({ timeout: 150_000 });
+  await expect(page.getByRole('main')).toContainText('1.5.0', { timeout: 90_000 });
+  await expect(dashboard.headline).toContainText('attention');
+  const picture = async (name: string, path: string, colorScheme: 'light' | 'dark' = 'light') => {
+    await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
+    await page.mouse.move(0, 0);
+    await dashboard.open(path);
+    const { y, height } = (await page.getByRole('main').boundingBox())!;
+    await page.screenshot({ path: `${FOLDER}/${name}-${colorScheme}.png`, fullPage: true, clip: { ...clip, height: Math.min(y + height, 1_100) } });
+  };
+  await picture('queues', '/queues');
+  await picture('queue', '/queues/sample.mails');
+  for (const theme of ['light', 'dark'] as const) await picture('job', '/queues/sample.invoices/job?id=invoice-4715', theme);
 });
 
 test.describe('with false clocks', () => {
