@@ -103,7 +103,6 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .for_look("GET /api/overview/schedules", queues::schedules)
         .summary("list_schedule_runs", "List schedules with their last runs")
         .details("Up to 100, each under its own name. The role `look` gets no messages, keys, headers and ids.")
-        .errors(&[404])
         .for_publish("GET /api/topics/{topic}/life", groups::life)
         .summary("get_life", "Tell what the groups did with a message")
         .for_publish("POST /api/topics/{topic}/republish", dead_letters::republish)

@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wiber_client::{
-    Client, Detailed, Group, GroupOptions, JobError, JobProgress, JobSignal, JobValue, NewJob, Piece,
-    QUEUE_GROUP, RecordDetails, Schedule, Step, StepState, Stepped, WorkError, WorkRefusal, WorkerInfo,
+    Client, Detailed, Group, GroupOptions, JobError, JobProgress, JobSignal, JobValue, NewJob, Overlap,
+    Piece, QUEUE_GROUP, RecordDetails, Schedule, Step, StepState, Stepped, WorkError, WorkRefusal,
+    WorkerInfo,
 };
 use wiber_protocol::{
     job::HEADER_JOB_NAME,
@@ -55,7 +56,10 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
             .set_topic(name, &[Setting::Description(MARK.to_owned())])
             .await?;
     }
-    let digest = Schedule::every(MAILS, Duration::from_mins(1)).job_name(DIGEST);
+    // The schedule outlives the gateway, and must not pile up jobs then.
+    let digest = Schedule::every(MAILS, Duration::from_mins(1))
+        .job_name(DIGEST)
+        .overlap(Overlap::Skip);
     client.queue_schedules(MAILS).set(DIGEST, &digest).await?;
     client.queue_schedules(MAILS).run_now(DIGEST).await?;
     Ok(true)

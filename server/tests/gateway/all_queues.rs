@@ -93,6 +93,11 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
             json!({"field": "data", "before": "für ", "text": "Order 4711", "after": "!"})
         );
     }
+    enqueue(&home, "d", &json!({"text": "at 908150, order 815"}));
+    assert_eq!(
+        all("find=815")["jobs"][0]["matched"]["before"],
+        "at 908150, order "
+    );
     let by_id = all("find=j-0-1");
     assert_eq!(each(&by_id["exact"], "/job/id"), ["j-0-1"]);
     assert_eq!(each(&by_id["jobs"], "").len(), 10);
@@ -186,6 +191,7 @@ fn the_lists_have_each_state_and_the_raised_error() {
     );
     assert_eq!(each(&look(&home, "slowdowns")["longest"], "/name"), ["bill"]);
 
+    assert_eq!(get(&home, "overview/schedules?queue=r")["schedules"], json!([]));
     call(&home, "PUT /api/queues/r", "", 200);
     for path in [
         "q/schedules/nightly",

@@ -113,17 +113,26 @@ fn largest_topic(filling: &Filling) -> String {
 }
 
 async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
-    let Json(topics) = overview(State(reports.clone()), QueryOf(OverviewQuery::default())).await?;
-    let Json(list) = groups::list(State(reports.clone()), QueryOf(groups::GroupFilter::default())).await?;
-    let has_sample = Sample::exists(reports.gateway.messages.running_client()?)
-        .await
-        .is_ok_and(|exists| exists);
-    // The oldest nodes know no queues.
-    let queues = queues::list(State(reports.clone()), QueryOf(QueueQuery::default()))
-        .await
-        .ok();
+    let client = reports.gateway.messages.running_client()?;
+    let (topics, list, queues, has_sample) = tokio::join!(
+        Box::pin(overview(
+            State(reports.clone()),
+            QueryOf(OverviewQuery::default())
+        )),
+        Box::pin(groups::list(
+            State(reports.clone()),
+            QueryOf(groups::GroupFilter::default())
+        )),
+        Box::pin(queues::list(
+            State(reports.clone()),
+            QueryOf(QueueQuery::default())
+        )),
+        Box::pin(Sample::exists(client)),
+    );
+    let (Json(topics), Json(list), has_sample) = (topics?, list?, has_sample.is_ok_and(|exists| exists));
     let attention = Attention {
-        queues: queues.map(|list| list.all),
+        // The oldest nodes know no queues.
+        queues: queues.ok().map(|list| list.all),
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
             && (has_sample || topics.all.topics <= FEW_TOPICS),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use wiber_api::{role::UserRole, words::encoded};
-use wiber_client::{Client, QUEUE_GROUP, ScheduleDetails, SchedulePage};
+use wiber_client::{Client, QUEUE_GROUP, ScheduleDetails, ScheduleError, SchedulePage};
 use wiber_protocol::{
     group_report::GroupList,
     job::JOBS_FORMAT,
@@ -80,7 +80,7 @@ async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<Que
 
 #[derive(JsonSchema)]
 pub(super) struct ScheduleFilter {
-    /// Only the schedules of this queue.
+    /// Only the schedules of this queue or topic.
     #[schemars(with = "Option<TopicName>")]
     queue: Option<String>,
     /// The `next_after` of the previous answer.
@@ -102,14 +102,26 @@ pub(super) async fn schedules(
     let has_own_names = gateway.cluster.log_format() >= Some(JOBS_FORMAT);
     let listing = async {
         if let Some(queue) = queue.as_deref().filter(|_| has_own_names) {
-            return Ok(client
+            return match client
                 .queue_schedules(queue)
                 .page(after.as_deref(), LISTED_SCHEDULES)
-                .await?);
+                .await
+            {
+                // The board of any group asks for the schedules of its topic.
+                Err(ScheduleError::NoSuchQueue) => Ok(SchedulePage::default()),
+                page => Ok(page?),
+            };
         }
-        let mut page = client.schedules_page(after.as_deref(), LISTED_SCHEDULES).await?;
-        page.schedules
-            .retain(|of| queue.as_ref().is_none_or(|queue| *queue == of.topic));
+        let mut after = after;
+        let mut page = loop {
+            let mut page = client.schedules_page(after.as_deref(), LISTED_SCHEDULES).await?;
+            page.schedules
+                .retain(|of| queue.as_ref().is_none_or(|queue| *queue == of.topic));
+            if !page.schedules.is_empty() || page.next_after.is_none() {
+                break page;
+            }
+            after = page.next_after;
+        };
         if has_own_names {
             for schedule in &mut page.schedules {
                 drop_queue_from_name(client, schedule).await?;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How many of the newest traced messages are tried. Some may be deleted already.
-const MAX_ATTEMPTS: usize = 10;
+const MAX_ATTEMPTS: usize = 5;
 const EXCERPT_CHARS: usize = 28;
 
 #[derive(JsonSchema)]

@@ -276,6 +276,12 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     let hidden_child = json!({"name": "all", "children": [{"queue": "parts", "name": MARKER}]});
     Run::pull(&home, "open").send("join", hidden_child, 200);
     let receipt = plant(&home);
+    // The gateway tries only the five newest traced messages.
+    wait_for("a readable message is traced", TIMEOUT, || {
+        call(&home, "POST open/records", "hello", 200);
+        (home.get("/api/trace/message").json()["message"]["excerpt"] == "hello").then_some(())
+    });
+    call(&home, "POST topic/records", MARKER, 200);
     home.end_gateway(Signal::KILL);
     let mut command = home.command();
     command.env("WIBER_USER", "watcher");

@@ -33,15 +33,30 @@ impl<'a> Matcher<'a> {
             && (filter.key.is_none() || filter.key == record.key)
             && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
             && (filter.until_ms.is_none() || last_ms.map(i64::cast_unsigned) <= filter.until_ms)
-            && (self.needle.is_none() || self.first_match(job).is_some())
+            && self
+                .needle
+                .as_mut()
+                .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
     }
 
-    pub(super) fn first_match(&mut self, job: &Loaded) -> Option<JobMatch> {
-        let needle = self.needle.as_mut()?;
-        job.texts().find_map(|(field, text)| {
-            let (start, end) = needle.find(text)?;
-            Some(excerpt(field, text, start, end))
-        })
+    /// Returns the first match that is no part of a longer number, or else the first one.
+    pub(super) fn best_match(&mut self, job: &Loaded) -> Option<JobMatch> {
+        let (needle, mut first) = (self.needle.as_mut()?, None);
+        for (field, text) in job.texts() {
+            let splits_number = |at: usize| {
+                at > 0
+                    && text
+                        .get(at - 1..=at)
+                        .is_some_and(|pair| pair.iter().all(u8::is_ascii_digit))
+            };
+            for (start, end) in needle.find_all(text) {
+                if !splits_number(start) && !splits_number(end) {
+                    return Some(excerpt(field, text, start, end));
+                }
+                first.get_or_insert_with(|| excerpt(field, text, start, end));
+            }
+        }
+        first
     }
 }
 

@@ -59,7 +59,7 @@ impl Replica {
                         at_ms: scan.reached_ms.unwrap_or(0),
                         from: text_of(before),
                         looked: scan.looked,
-                        matched: matcher.first_match(&job),
+                        matched: matcher.best_match(&job),
                     });
                     page.jobs.push(job.into_record(Detail::Listed));
                 }

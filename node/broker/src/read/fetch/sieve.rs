@@ -27,12 +27,17 @@ impl Needle {
 
     /// Returns the start and the end of the first match.
     pub(crate) fn find(&mut self, bytes: &[u8]) -> Option<(usize, usize)> {
+        self.find_all(bytes).next()
+    }
+
+    pub(crate) fn find_all<'a>(&'a mut self, bytes: &'a [u8]) -> impl Iterator<Item = (usize, usize)> {
         if let Some(lowered) = &mut self.lowered {
             lowered.clear();
             lowered.extend(bytes.iter().map(u8::to_ascii_lowercase));
         }
-        let start = self.finder.find(self.lowered.as_deref().unwrap_or(bytes))?;
-        Some((start, start + self.finder.needle().len()))
+        let length = self.finder.needle().len();
+        let starts = self.finder.find_iter(self.lowered.as_deref().unwrap_or(bytes));
+        starts.map(move |start| (start, start + length))
     }
 }
 

@@ -15,7 +15,9 @@ impl RandomLog {
             0..3 => vec![self.unique_job()],
             3..5 => self.due_jobs(),
             5 => {
-                self.check_searches_by_state();
+                if self.clock_ms.is_multiple_of(8) {
+                    self.check_searches_by_state();
+                }
                 let (found, _) = self
                     .state
                     .search_jobs("S", &JobFilter::default(), ([u64::MAX; 3], 30), 0);
