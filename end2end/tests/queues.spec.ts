@@ -127,7 +127,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
   });
 
   await test.step('many queues have pages, and stay listed while the cluster is out', async () => {
-    await Promise.all(Array.from({ length: 100 }, (_, at) => put(`tenant-${100 + at}`)));
+    for (let at = 100; at < 200; at++) await put(`tenant-${at}`);
     await page.keyboard.type('gq');
     await enter('link', 'next page');
     await expect(region('Queues')).toContainText(/tenant-199.*101–102 of 102/);
