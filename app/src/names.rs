@@ -6,7 +6,7 @@ mod texts;
 
 use std::cmp::Reverse;
 
-use leptos::prelude::*;
+use leptos::{prelude::*, wasm_bindgen::JsCast as _, web_sys::HtmlElement};
 use leptos_router::hooks::use_location;
 use wiber_api::{
     slowdown::RunningTime,
@@ -33,6 +33,8 @@ use crate::{
 
 /// Further names are drawn on request.
 const FIRST_NAMES: usize = 6;
+/// About two seconds, in which the rest of the page has loaded.
+const SETTLING_FRAMES: u32 = 120;
 
 #[derive(Clone, Default, PartialEq)]
 struct Row {
@@ -123,11 +125,20 @@ fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     let (is_drawn, hash) = (memo(move || !keys.read().is_empty()), use_location().hash);
     Effect::new(move |_| {
         if is_drawn.get() && hash.get_untracked() == "#names" {
-            request_animation_frame(|| {
-                if let Some(section) = document().get_element_by_id("names") {
-                    section.scroll_into_view();
-                }
-            });
+            keep_in_view(None, SETTLING_FRAMES);
+        }
+    });
+}
+
+/// Scrolls to the section, and again whenever a list above it arrives and moves it from `top`.
+fn keep_in_view(top: Option<i32>, frames: u32) {
+    request_animation_frame(move || {
+        if let Some(section) = document().get_element_by_id("names").filter(|_| frames > 0) {
+            let now = Some(section.unchecked_ref::<HtmlElement>().offset_top());
+            if now != top {
+                section.scroll_into_view();
+            }
+            keep_in_view(now, frames - 1);
         }
     });
 }

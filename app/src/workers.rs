@@ -29,7 +29,8 @@ const PAGE_WORKERS: usize = 50;
 const QUEUE_WORKERS: usize = 8;
 /// Further versions are only counted.
 const MAX_VERSIONS: usize = 4;
-const NO_WORKER: &str = "No worker is connected. Start one, for example with: python -m wiber work MODULE";
+const NO_WORKER: &str =
+    "A worker appears here while it is connected, or while it has a job that it has pulled.";
 
 /// Counts the workers with each value of a field. The commonest value is the last.
 fn tally(of: &WorkerList, field: fn(&ListedWorker) -> Option<&str>) -> Vec<(u64, &str)> {

@@ -2,6 +2,7 @@
 
 use wiber_api::{
     slowdown::Slowdown,
+    sort::sort_by_key,
     words::{compact, real},
 };
 use wiber_protocol::job::{Bucket, Durations, FIGURE_SERIES, Figures, NameFigures, VersionMark};
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// The label of a version needs this much of the plot's width, in percent.
-const LABEL_WIDTH: f64 = 14.0;
+const LABEL_WIDTH: f64 = 23.0;
 
 /// One of the node's series: an index of [`FIGURE_SERIES`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,8 +82,8 @@ impl Span {
         100.0 * real(at_ms - start_ms) / real(self.step_ms()) / real(FIGURE_SERIES[self.0].1)
     }
 
-    /// Draws round times of day, and the deploys. A version's label ends at its line, and is left out if it has no room.
-    fn landmarks(self, start_ms: i64, marks: &[VersionMark], clock: Clock) -> Markup {
+    /// Draws round times of day, and the deploys. Where labels would overlap, the deploy at `blamed_ms` wins, or else the newer one.
+    fn landmarks(self, start_ms: i64, marks: &[VersionMark], blamed_ms: Option<i64>, clock: Clock) -> Markup {
         let mut all = Markup::default();
         let tick_ms = [180_000, 900_000, 21_600_000][self.0];
         let first_ms = start_ms - (start_ms + i64::from(clock.offset_min) * 60_000).rem_euclid(tick_ms);
@@ -92,15 +93,20 @@ impl Span {
                 all.push(&markup!(r#"<span class="chart-tick" style="left:{left:.1}%">{}</span>"#, minute(clock, at_ms); left));
             }
         }
-        let mut left = -LABEL_WIDTH;
-        for mark in marks
+        let mut deploys: Vec<_> = marks
             .iter()
             .filter(|mark| mark.previous.is_some() && mark.at_ms >= start_ms)
-        {
-            let right = self.place(start_ms, mark.at_ms).min(100.0);
-            let label = bdi(&text_if(right - left >= LABEL_WIDTH, &mark.version));
-            all.push(&markup!(r#"<span class="chart-deploy" style="left:{left:.1}%;width:{:.1}%">{label}</span>"#, right - left; left, label));
-            left = right;
+            .collect();
+        sort_by_key(&mut deploys, |mark| (Some(mark.at_ms) != blamed_ms, -mark.at_ms));
+        let mut labelled = Vec::<f64>::new();
+        for mark in deploys {
+            let left = self.place(start_ms, mark.at_ms).min(100.0);
+            let has_room = labelled.iter().all(|other| (other - left).abs() >= LABEL_WIDTH);
+            labelled.extend(has_room.then_some(left));
+            let label = bdi(&text_if(has_room, &mark.version));
+            all.push(
+                &markup!(r#"<span class="chart-deploy" style="--at:{left:.1}%">{label}</span>"#; left, label),
+            );
         }
         all
     }
@@ -113,7 +119,7 @@ impl Span {
         clock: Clock,
     ) -> Markup {
         let (buckets, total) = (self.buckets(name, clock.now_ms), self.total(name));
-        let landmarks = self.landmarks(buckets[0].at_ms, marks, clock);
+        let landmarks = self.landmarks(buckets[0].at_ms, marks, slowdown.map(|of| of.since_ms), clock);
         let draw = |lines: &[Line<'_>], unit, slowdown: Option<&Slowdown>| {
             let left = slowdown.map(|of| self.place(buckets[0].at_ms, of.since_ms).max(0.0));
             let shade =

@@ -57,8 +57,10 @@ fn the_rest(all: &Slowdowns) -> String {
         .iter()
         .map(|of| format!("{} ({})", subject(of), texts::mean(of.mean_ms)));
     let start = match all.slower_count {
-        0 => "No job has become clearly slower in the last day. The longest:",
-        _ => "The longest of the others:",
+        0 => {
+            "No job has become clearly slower in the last day. Of those that have ended, these take longest:"
+        }
+        _ => "Of the others that have ended, these take longest:",
     };
     text_if(
         !all.longest.is_empty(),

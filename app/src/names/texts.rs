@@ -67,7 +67,7 @@ pub(super) fn finding(of: &RunningTime, clock: Clock) -> String {
 }
 
 pub(super) fn mean(ms: u64) -> String {
-    time(real(ms)).replace(' ', "\u{a0}")
+    time(real(ms))
 }
 
 pub(super) fn deploys(marks: &[VersionMark], clock: Clock) -> String {

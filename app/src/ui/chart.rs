@@ -1,10 +1,10 @@
 //! A small chart of values over time, which ends now. Its caption has the facts in words.
 
-use wiber_api::words::{duration, lasting, real};
+use wiber_api::words::{duration, real};
 
 use crate::{
     markup::{Markup, markup},
-    ui::trend::line,
+    ui::{clock::length, trend::line},
 };
 
 /// The axis of time has at least this many steps.
@@ -27,10 +27,7 @@ pub(crate) enum Unit {
 
 #[expect(clippy::cast_possible_truncation, reason = "a duration, rounded")]
 pub(crate) fn time(ms: f64) -> String {
-    match ms as i64 {
-        ms @ ..1_000 => format!("{ms} ms"),
-        ms => lasting(ms * 1_000).replace(".0 s", " s"),
-    }
+    length(ms as i64).replace(".0", "").replace("<1", "0")
 }
 
 /// Returns the lowest round number that is not below `most`. Times are round in their units.

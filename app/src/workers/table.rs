@@ -2,7 +2,7 @@
 
 use wiber_api::{
     sort::sort_by_key,
-    words::{counted, duration, grouped, roughly},
+    words::{counted, grouped, roughly},
 };
 use wiber_protocol::job::{ListedWorker, RunningJob, WorkerList};
 
@@ -10,6 +10,7 @@ use crate::{
     markup::{Markup, markup},
     pages,
     ui::{
+        clock::length,
         parts::{NONE, text_if},
         sheet::{Columns, Row, anchor, bdi},
     },
@@ -25,7 +26,7 @@ pub(super) const COLUMNS: Columns = &[
     ("worker-job", "runs"),
     ("num worker-time", "for"),
 ];
-/// The jobs and the queues of a worker in a list, and on its own page. The others are counted.
+/// The jobs of a worker in a list, and on its own page. Twice as many queues are shown. The others are counted.
 const MOST_IN_LIST: usize = 3;
 const MOST_ALONE: usize = 200;
 
@@ -89,13 +90,9 @@ fn worker_cells(worker: &ListedWorker, most: usize, now_ms: i64) -> [Markup; 6] 
             queues.collect::<Markup>(),
             text_if(further > 0, format!("and {further} more"))
         ),
-        Markup::of(&roughly(age_ms(worker.since_ms, now_ms))),
+        Markup::of(&roughly((now_ms - worker.since_ms).try_into().unwrap_or(0))),
         markup!("{}{}", grouped(running(worker)), places.unwrap_or_default()),
     ]
-}
-
-fn age_ms(at_ms: i64, now_ms: i64) -> u64 {
-    (now_ms - at_ms).try_into().unwrap_or(0)
 }
 
 fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
@@ -113,7 +110,7 @@ fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
         markup!(r#"{} <code class="q">{}</code><em>{attempt}</em>"#, anchor(&path, &name), bdi(id); attempt),
         Markup::of(
             &job.started_ms
-                .map_or(NONE.to_owned(), |at_ms| duration(age_ms(at_ms, now_ms))),
+                .map_or(NONE.to_owned(), |at_ms| length(now_ms - at_ms)),
         ),
     ]
 }
@@ -136,7 +133,7 @@ pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i6
         )),
     };
     lines.extend(rest.map(|rest| [rest, Markup::default()]));
-    let mut first = worker_cells(worker, most, now_ms);
+    let mut first = worker_cells(worker, 2 * most, now_ms);
     let row = |(at, line): (usize, [Markup; 2])| {
         let key = format!("{at} {:?}", (&worker.name, &worker.host, &worker.version));
         (key, std::mem::take(&mut first).into_iter().chain(line).collect())

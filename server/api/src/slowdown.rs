@@ -16,9 +16,10 @@ use self::levels::{Level, MIN_ATTEMPTS, Period, Sample};
 use crate::words::real;
 
 const MIN_FACTOR: f64 = 2.0;
-/// A busy machine or a slow disk adds this much to any job.
 const MIN_INCREASE_MS: f64 = 100.0;
-/// A shorter rise is a hiccup. After a deploy, the second limit applies.
+/// A busy machine or a slow disk adds this much to any job, so a smaller increase counts only after a deploy.
+const BUSY_MACHINE_MS: f64 = 250.0;
+/// A shorter rise is a hiccup, and a shorter past is a single burst. After a deploy, the second limit applies.
 const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
 /// The first worker of a version may join this long before the rise.
@@ -142,9 +143,14 @@ fn slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
     }
     let (rise, slow) = (rise_after(at), &levels[at + 1..]);
     let deploy = rise.deploy(marks);
-    let least_ms = deploy.map_or(MIN_LASTING_MS, |_| MIN_LASTING_AFTER_DEPLOY_MS);
-    let has_lasted = now.last.start_ms - slow[0].first.start_ms >= least_ms;
-    (has_lasted && pooled(slow).ran.count >= MIN_ATTEMPTS).then(|| Slowdown {
+    let lasted_ms = now.last.start_ms - slow[0].first.start_ms;
+    let is_clear = if deploy.is_some() {
+        lasted_ms >= MIN_LASTING_AFTER_DEPLOY_MS
+    } else {
+        let known_ms = levels[at].last.start_ms - levels[0].first.start_ms;
+        lasted_ms.min(known_ms) >= MIN_LASTING_MS && now.mean() >= levels[at].mean() + BUSY_MACHINE_MS
+    };
+    (is_clear && pooled(slow).ran.count >= MIN_ATTEMPTS).then(|| Slowdown {
         before_ms: levels[at].core().ran.mean_ms().unwrap_or_default(),
         since_ms: deploy.map_or(rise.likely_ms, |mark| mark.at_ms),
         version: deploy.map(|mark| mark.version.clone()),

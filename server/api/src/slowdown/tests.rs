@@ -182,6 +182,8 @@ fn recoveries_hiccups_dips_and_small_changes_are_no_slowdowns() {
         &[(DAY, 2_000), (5 * HOUR, 300)],
         &[(DAY, 300), (5 * HOUR, 500)],
         &[(DAY, 5), (5 * HOUR, 50)],
+        &[(DAY, 20), (HOUR, 200)],
+        &[(400, 20), (320, 900)],
     ] {
         check(10, phases, &[5 * HOUR], None);
     }
