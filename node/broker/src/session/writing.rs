@@ -200,9 +200,12 @@ impl Writer {
     ///
     /// # Panics
     /// If there is no message.
-    pub fn publish_all(&mut self, finish: Option<Finish>, messages: Vec<Message>) {
+    pub fn publish_all(&mut self, mut finish: Option<Finish>, messages: Vec<Message>) {
         let count = messages.len();
         assert!(count > 0, "a batch has a message");
+        if let Some(finish) = finish.as_mut().filter(|finish| finish.result.is_none()) {
+            finish.result = self.result_for_parent(finish, &messages);
+        }
         if let Some(Finish { key, receipt, .. }) = &finish {
             self.add(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
         }

@@ -1,4 +1,4 @@
-//! Tests the refusals of the verbs for steps. Each must get one answer, store nothing, and leave the connection usable.
+//! Tests the verbs for steps. Each refusal must get one answer, store nothing, and leave the connection usable.
 
 use crate::support::{cluster::Cluster, conn::Conn, rows::record};
 
@@ -103,4 +103,28 @@ fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing()
             ),
         ],
     );
+}
+
+#[test]
+fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
+    let cluster = Cluster::start_steady();
+    let follower = cluster.follower();
+    cluster.await_answer(follower, "QUEUE q --ack-timeout 600000", "OK queue");
+    let conn = &mut cluster.conn(follower);
+    for command in ["ENQUEUE q 1 --id a\nx", "WORKER w --steps"] {
+        assert!(conn.ask(command).starts_with("OK "));
+    }
+    run(conn, &[("STEP q 0 $R --join j --with 1\n\nENQUEUE q 1\nx", "OK step")]);
+    let child = record(&conn.ask("PULL q workers --wait 20000"));
+    conn.expect("OK pulled 1");
+    let [id, receipt] = ["id", "receipt"].map(|field| child[field].as_str().expect("a text"));
+    let mut worker = cluster.conn(follower);
+    let answer = worker.ask(&format!(
+        "BATCH 1 --ack q workers --receipt {receipt}\nPUBLISH results.q 6 --key {id} --ttl 1\npacked"
+    ));
+    assert!(answer.starts_with("OK batch"), "{answer}");
+    // The parent wakes when the finish is committed.
+    run(conn, &[("TOPIC results.q --purge", "OK")]);
+    let children = conn.ask("CHILDREN q --id a --join j");
+    assert!(children.contains(r#""result":"packed""#), "{children}");
 }

@@ -33,6 +33,8 @@ pub struct JobResult {
     header: Option<(&'static str, String)>,
     /// Set if the job's producer expects the result in `results.<queue>`.
     address: Option<Address>,
+    /// Whether this is a copy of a message to `results.<queue>`. A copy is stored even if it is empty.
+    is_copy: bool,
 }
 
 impl JobResult {
@@ -176,6 +178,7 @@ impl Writer {
                 .content_type
                 .map(|content_type| (HEADER_CONTENT_TYPE, content_type)),
             address: self.session.released_address(&finish.key, finish.receipt).await?,
+            is_copy: false,
         });
         let (bytes, max_bytes) = (command.result_bytes, self.session.max_message_bytes() as u64);
         let too_large = (bytes > max_bytes).then(|| {
@@ -185,6 +188,35 @@ impl Writer {
             result.give_up(cause);
         }
         Ok(finish)
+    }
+
+    /// Copies the result of a child from the `messages` of a worker with an older library. That worker sends its result to
+    /// `results.<queue>`, where it could expire before the parent wakes. The copy stays as long as the parent needs it.
+    pub(super) fn result_for_parent(&self, finish: &Finish, messages: &[Message]) -> Option<JobResult> {
+        let (queue, replica) = (&*finish.key.topic, self.session.broker.serving().ok()?);
+        let is_own = |id: &str| {
+            replica
+                .state
+                .read()
+                .is_awaited_child(queue, finish.receipt.offset, id)
+        };
+        let result = messages.iter().find(|message| {
+            message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue)
+                && finish.key.is_queue()
+                && message.options.key.as_deref().is_some_and(is_own)
+        })?;
+        let header = [HEADER_RESULT_ERROR, HEADER_CONTENT_TYPE]
+            .into_iter()
+            .find_map(|wanted| {
+                let (_, value) = result.headers.iter().find(|(name, _)| name == wanted)?;
+                Some((wanted, value.clone()))
+            });
+        Some(JobResult {
+            body: result.body.clone(),
+            header,
+            address: None,
+            is_copy: true,
+        })
     }
 
     /// Adds a finish that has no messages.
@@ -211,7 +243,7 @@ impl Writer {
             key, receipt, result, ..
         }: Finish,
     ) {
-        if let Some(result) = result.filter(|of| !of.is_nothing() || of.address.is_some()) {
+        if let Some(result) = result.filter(|of| !of.is_nothing() || of.address.is_some() || of.is_copy) {
             self.add_note(&key.topic, receipt, result);
         }
     }
@@ -232,6 +264,7 @@ impl Writer {
                 body: error.into(),
                 header: Some((HEADER_ERROR_KIND, kind.unwrap_or_default())),
                 address: None,
+                is_copy: false,
             },
         );
     }

@@ -59,7 +59,8 @@ impl State {
         self.jobs
             .cards
             .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                (Some(end), _) if end.state == JobState::Done && end.result == StoredResult::None => {
+                // A note takes the place of a released result, because only the note stays as long as the card.
+                (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
                     end.result = StoredResult::Note(offset);
                 }
                 (None, Some(run)) => replaced = run.error.replace(offset),
