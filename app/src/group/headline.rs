@@ -1,11 +1,13 @@
 //! What happens in a group and why: a clause for the headline, and the sentences below it.
 
 use wiber_api::{
-    attention::{backlog, clause, harms, jobs},
+    attention::{backlog, clause, jobs},
+    bidi::isolated,
     words::{counted, grouped, list, roughly},
 };
 use wiber_protocol::{
     group_report::{GroupEventKind, GroupReport, TopicGroups},
+    jobs::QUEUE_GROUP,
     lanes::LaneWait,
     progress::{Harm, Progress},
     settings::Values,
@@ -30,6 +32,26 @@ pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
 }
 
+/// Names a harm of a queue, whose pages speak of neither offsets nor dead letters.
+pub(crate) fn queue_clause(harm: Harm, of: &Progress) -> String {
+    match harm {
+        Harm::Dead => counted(of.counts.dead, "dead job", "dead jobs"),
+        Harm::Hung if of.timeouts == 0 => {
+            format!("a worker may hang: a job has run for {}", roughly(of.longest_ms))
+        }
+        Harm::Poison => format!("a job has failed {} times", grouped(of.most_failures)),
+        _ => clause(harm, of),
+    }
+}
+
+fn clause_for(group: &GroupReport, harm: Harm, of: &Progress) -> String {
+    if group.summary.group == QUEUE_GROUP {
+        queue_clause(harm, of)
+    } else {
+        clause(harm, of)
+    }
+}
+
 /// Returns a clause about the group that is worst off, if any group needs attention.
 pub fn trouble(groups: Groups) -> Option<String> {
     groups.read(|topic| {
@@ -41,7 +63,11 @@ pub fn trouble(groups: Groups) -> Option<String> {
         let progress = worst.progress();
         Some(format!(
             "{}: {}",
-            worst.group,
+            if worst.group == QUEUE_GROUP {
+                "the queue".to_owned()
+            } else {
+                isolated(&worst.group)
+            },
             clause(*progress.harms.first()?, &progress)
         ))
     })
@@ -82,7 +108,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
     );
     [
-        clause(*worst, &of) + &text_if(has_error, because),
+        clause_for(group, *worst, &of) + &text_if(has_error, because),
         text_if(group.summary.paused, ", paused"),
     ]
 }
@@ -100,22 +126,23 @@ pub(super) fn named(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
 fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
     match of.harms.first() {
         Some(Harm::Lost) if causes.limits.is_empty() => {
-            "A time to live, the retention or an earlier limit has deleted them before this group had done them.".to_owned()
+            "A time to live, the retention or an earlier limit has deleted them before they were done.".to_owned()
         }
-        Some(Harm::Lost) => format!("They were deleted before this group had done them. Raise the topic’s limit ({}), or add workers.", causes.limits),
+        Some(Harm::Lost) => format!("They were deleted before they were done. Raise the topic’s limit ({}), or add workers.", causes.limits),
         Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
         Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
         Some(Harm::NoWorker) if of.lacks_worker_for_steps => "Jobs that have steps go only to such a worker. Upgrade the workers’ library.".to_owned(),
         Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
         Some(Harm::NoWorker) => {
-            "No member is connected, and nobody has pulled lately. The jobs wait for the next worker."
+            "No worker is connected, and nobody has pulled lately. The jobs wait for the next worker."
                 .to_owned()
         }
         Some(Harm::Poison) => {
             "The fault is probably in that job: cancel it, or mend its cause and run it now.".to_owned()
         }
         Some(Harm::Parked | Harm::Dead) => {
-            "Mend the cause and redrive the dead jobs, or drop them.".to_owned()
+            let verb = if group.summary.group == QUEUE_GROUP { "retry" } else { "redrive" };
+            format!("Mend the cause and {verb} the dead jobs, or drop them.")
         }
         _ => String::new(),
     }
@@ -157,13 +184,17 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
             .to_owned();
     }
     let others = |harms: Vec<Harm>, lead| {
-        let text = self::harms(&Progress {
-            harms,
-            ..summary.progress().into_owned()
-        });
+        let each = harms
+            .into_iter()
+            .map(|harm| clause_for(group, harm, &summary.progress()));
+        let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
-    let next = of.next_attempt_in_ms.filter(|ms| *ms >= 1_000 && !summary.paused);
+    // The jobs that such a headline names get no further attempt.
+    let has_ended = matches!(of.harms.first(), Some(Harm::Dead | Harm::Parked | Harm::Lost));
+    let next = of
+        .next_attempt_in_ms
+        .filter(|ms| *ms >= 1_000 && !summary.paused && !has_ended);
     let left = group
         .events
         .iter()
@@ -187,13 +218,6 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         } else {
             pace(group, &of)
         },
-        text_if(
-            of.sleeping > 0,
-            format!(
-                "The retrying jobs include {} asleep in a wait or a join.",
-                grouped(of.sleeping)
-            ),
-        ),
         text_if(
             of.behind_sleepers > 0,
             counted(of.behind_sleepers, "job waits", "jobs wait") + " for the key of a sleeping job.",

@@ -129,6 +129,12 @@ pub enum Mutant {
     RestoreNotFenced,
     /// A restored job lacks its result, its errors and the values of its steps.
     RestoreDropsNotes,
+    /// A restored group has only the last piece of its pending jobs.
+    RestoreDropsPending,
+    /// A restore that is given up leaves its records behind.
+    AbortedRestoreStays,
+    /// A checkpoint omits the unfinished restores.
+    RestoresNotInCheckpoint,
     /// A paused group goes on delivering.
     PauseIgnored,
     /// A deferred job loses an attempt.
@@ -161,7 +167,9 @@ pub enum Mutant {
     PriorityIgnored,
     /// A failed attempt is missing from the job's record.
     RecordMissesFailure,
-    /// A job that replaces a running job starts before the running job has ended.
+    /// The figures by name leave out the failed attempts.
+    FiguresMissFailure,
+    /// The replacement of a running job does not wait for its end.
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,

@@ -103,7 +103,18 @@ impl Child {
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
+impl Chore {
+    /// The time of a chore that waits for the groups of its restore.
+    pub(crate) const HELD: u64 = u64::MAX;
+}
+
 impl Join {
+    pub(crate) fn release_chore(&mut self) {
+        if let Some(chore) = self.chore.as_mut().filter(|chore| chore.due_ms == Chore::HELD) {
+            chore.due_ms = 0;
+        }
+    }
+
     /// Returns whether all children have ended, and no dead one is about to be retried.
     pub(crate) fn has_all_ends(&self) -> bool {
         self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
@@ -168,7 +179,7 @@ impl Joins {
 
     /// Returns `(due time, join id)` of the earliest chore.
     pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
-        self.chores.first().copied()
+        self.chores.first().copied().filter(|(ms, _)| *ms != Chore::HELD)
     }
 
     /// Returns `(position, child)` for the children of the join `id`, starting at the position `from`.
@@ -193,19 +204,6 @@ impl Joins {
         }
     }
 
-    /// Adds a join with all its children, and counts them.
-    pub(crate) fn insert_whole(&mut self, id: u64, mut join: Join, children: &[Child]) {
-        join.counts = ChildCounts::default();
-        for child in children {
-            join.counts.total += 1;
-            *count_of(&mut join.counts, child.end) += 1;
-        }
-        for (number, page) in (0..).zip(children.chunks(place_in_page(PAGE_CHILDREN - 1) + 1)) {
-            self.pages.insert((id, number), page.to_vec().into());
-        }
-        self.insert(id, join);
-    }
-
     /// Appends a child to a join, and returns its position.
     pub(crate) fn push(&mut self, id: u64, child: Child) -> u64 {
         let position = self.all[&id].counts.total;
@@ -226,7 +224,11 @@ impl Joins {
 
     /// Records a child's final state in its join. An `end` of `None` means that the child is open again.
     pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
-        if self.get(link.join).is_none_or(|join| join.is_final()) {
+        // A restore can be given up before a join has all its children.
+        if self
+            .get(link.join)
+            .is_none_or(|join| join.is_final() || link.position >= join.counts.total)
+        {
             return;
         }
         let replace = |page: &mut Arc<Vec<Child>>| {
@@ -256,6 +258,7 @@ impl Joins {
                 join.chore = Some(Chore::default());
             } else if phase == Phase::Removed {
                 join.conclude();
+                join.release_chore();
             }
         });
     }

@@ -20,7 +20,9 @@ pub(crate) struct Register {
     pub first_offset: u64,
     /// The slot number that the next delayed job gets.
     pub next_delayed: u64,
-    /// The topic's first offset at the last check for deleted records.
+    /// The number of jobs that were cancelled while they were delayed.
+    pub cancelled_delayed: u64,
+    /// The topic's first offset when its deletions were last followed.
     pub start: u64,
     /// The last purge of the whole queue: `(offset below which it deleted, time by the replicated clock)`.
     pub purged: (u64, u64),
@@ -44,7 +46,7 @@ pub(crate) struct Register {
 
 wire! { Compact:
     struct Register {
-        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, is_arriving, code, unreviewed, adopts_after, has_lost_letters,
+        queue, dead_topic, first_offset, next_delayed, cancelled_delayed, start, purged, early, is_closed, is_arriving, code, unreviewed, adopts_after, has_lost_letters,
     }
 }
 

@@ -3,6 +3,7 @@
 //! The data, results and errors of jobs are in the log, not in the state. So a lookup returns a [`JobView`], which says
 //! where to read them. A *released result* is a result that is stored in the topic `results.<queue>` instead of a note.
 
+mod overview;
 mod search;
 mod steps;
 
@@ -15,7 +16,8 @@ use wiber_protocol::{
     record::{Origin, Record},
 };
 
-pub use self::search::SearchPosition;
+pub use self::overview::QueueTotals;
+pub use self::search::{Glance, SearchPosition, SearchStep};
 use crate::{
     State,
     consumers::Key,
@@ -42,7 +44,9 @@ pub struct JobView {
     /// last error text.
     pub letter: Option<u64>,
     pub due: Option<Due>,
-    /// For an ended job, `(approximate enqueue time, end time)` by the replicated clock.
+    /// For how long the job was delayed before it got its offset.
+    pub delayed_ms: u64,
+    /// For an ended job, the replicated clock at about its enqueue, and at its end.
     pub lifetime_ms: Option<(u64, u64)>,
     /// The size of the job's data. `note_bytes` is the total size of its result and errors.
     pub data_bytes: u64,
@@ -133,7 +137,7 @@ impl State {
             view.record.id.clone_from(&job.id);
         }
         // Compare the id, too: a cluster that was restored from a backup reuses the serials of the jobs that it lost.
-        (job.serial.is_none() || view.record.id == job.id).then_some(view)
+        (job.serial.is_none() || job.id.is_empty() || view.record.id == job.id).then_some(view)
     }
 
     /// Finds a job by its serial. A job that was delayed is also found by the serial that is computed from its offset.
@@ -160,6 +164,14 @@ impl State {
             .number_of(queue)
             .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
             .is_some_and(|card| card.is_enqueued)
+    }
+
+    /// Returns whether the job at `offset` has this `id`, and a parent that may still ask for its result.
+    pub fn is_awaited_child(&self, queue: &str, offset: u64, id: &str) -> bool {
+        self.jobs
+            .number_of(queue)
+            .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
+            .is_some_and(|card| card.id == id && card.parent.is_some_and(|link| link.is_kept))
     }
 
     pub fn job_status(&self, queue: &Arc<str>, offset: u64) -> Option<JobStatus> {
@@ -333,6 +345,7 @@ impl State {
             attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());
             (attempt.attempt, attempt.worker_version, attempt.started_ms) =
                 (run.attempt, text(run.version), moment(run.start_ms));
+            attempt.worker_host = text(run.host);
             (attempt.outcome, attempt.ended_ms) = run
                 .end
                 .map(|(outcome, ms)| (outcome, moment(run.start_ms + ms)))
@@ -375,6 +388,7 @@ impl State {
             data_bytes,
             note_bytes,
             due: due.filter(|due| *due != Due::NEVER),
+            delayed_ms: card.release.map_or(0, |(_, ms)| ms),
             lifetime_ms,
             keep_result_ms: card.keep_result_ms,
             is_enqueued: card.is_enqueued,
