@@ -55,13 +55,14 @@ impl Backups {
         });
     }
 
-    /// Returns whether a continuous backup, and whether a file, is expected and does not exist.
+    /// Returns `[continuous backup, backup file]`. Each is true if that kind of backup is expected but does not exist.
     pub(crate) fn missing(&self) -> [bool; 2] {
         let times = *self.times.borrow();
         [times.continuous_us, times.file_us].map(|us| us == Times::MISSING)
     }
 
-    /// Takes over the leader's [`Self::missing`], unless a backup has reported to this node itself.
+    /// Marks the kinds of backup that the leader reports as missing. A backup time that this node already knows is
+    /// kept.
     pub(crate) fn note_missing(&self, continuous: bool, file: bool) {
         self.times.send_modify(|times| {
             times.continuous_us = times.continuous_us.or(Times::MISSING.filter(|_| continuous));

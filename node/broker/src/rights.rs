@@ -55,7 +55,7 @@ pub enum Forbidden {
         stream: String,
         granted: String,
     },
-    /// The user has no right at all for a queue that it declares, and may not learn whether that exists.
+    /// The user declares a queue for which it has no rights. The error must not reveal whether the queue exists.
     #[error(
         "forbidden: the user {user} lacks the right `publish` or `subscribe` for {queue} in cluster.yaml; only creating or changing a queue needs `manage`"
     )]

@@ -95,8 +95,8 @@ impl State {
         );
     }
 
-    /// Makes the done records whose `keep_done` is over due now. They wait for a full second of the clock, so it would otherwise
-    /// depend on the receiving cluster's clock whether they come back.
+    /// Schedules the immediate deletion of done records whose `keep_done` has expired. Deletion normally waits for the
+    /// next full second. The target cluster's clock would then decide whether these records are restored.
     fn review_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
             self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
@@ -106,7 +106,7 @@ impl State {
         }
     }
 
-    /// Does the work that a leader would do without letting time pass.
+    /// Applies empty batches, as a leader would, until no work is due. The replicated clock does not advance.
     fn catch_up(&mut self) {
         loop {
             let clock_ms = self.clock_ms;
@@ -236,7 +236,8 @@ impl Export {
         self.names.iter().filter_map(move |(old, new)| {
             let groups = self.groups(old).map(|(key, group)| {
                 let mut counts = group.counts(key, &state.topics, state.clock_ms, None);
-                // A job that was cancelled during its delay has never reached the group.
+                // Add the jobs that were cancelled during their delay. They never reached the group, so it has not
+                // counted them.
                 if let Some(number) = state.jobs.number_of(old).filter(|_| key.is_queue()) {
                     let delayed = state
                         .jobs

@@ -72,7 +72,8 @@ pub struct Jobs {
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
     pub(crate) figures: Figures,
-    /// A disk was nearly full, so the jobs that ended before this time of the replicated clock go early.
+    /// Jobs that ended before this time of the replicated clock are removed early. The time advances when a disk is
+    /// nearly full.
     pub(crate) hurry_ms: u64,
     /// The offsets of the notes that no card needs any more. The current entry deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
@@ -145,7 +146,7 @@ impl Jobs {
         Some(&self.register(self.number_of(queue)?).code)
     }
 
-    /// Returns how many jobs of a queue were cancelled while they were delayed. Its group has never seen them.
+    /// Returns how many jobs of `queue` were cancelled while delayed. The group's counts do not include these jobs.
     pub fn cancelled_delayed(&self, queue: &str) -> u64 {
         self.number_of(queue)
             .map_or(0, |number| self.register(number).cancelled_delayed)

@@ -169,7 +169,7 @@ pub enum Mutant {
     RecordMissesFailure,
     /// The figures by name leave out the failed attempts.
     FiguresMissFailure,
-    /// The replacement of a running job does not wait for its end.
+    /// A job that replaces a running job starts before the running job has ended.
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,

@@ -45,9 +45,9 @@ pub(crate) struct Restore {
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
     /// The pieces of the [`Opening`] so far.
     pub staged: Vec<Bytes>,
-    /// The pending jobs and the locks of each group so far.
+    /// The pending jobs and locks received so far, by group.
     pub pending: BTreeMap<Key, Arriving>,
-    /// The size of the pieces of both.
+    /// The total size of the pieces received for `staged` and `pending`.
     pub staged_bytes: u64,
     pub has_groups: bool,
 }

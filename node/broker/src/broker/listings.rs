@@ -46,7 +46,8 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                // Until the node has judged the group, readers go by its lag, and would take sleepers for waiting jobs.
+                // If a group with sleeping jobs has not been assessed yet, send a default `progress`. Without one,
+                // clients use the group's lag, which counts sleeping jobs as waiting.
                 progress: findings
                     .progress(line)
                     .or_else(|| consumer.filter(|of| of.sleeping() > 0).map(|_| Box::default())),
@@ -102,7 +103,7 @@ impl Broker {
         list
     }
 
-    /// Ranks and searches all queues.
+    /// Lists the queues that match `query`, in ranked order.
     pub(crate) async fn queue_list(&self, replica: &Replica, query: &QueueQuery) -> QueueList {
         let mut list = QueueList {
             has_records: replica.log_format.current() >= JOBS_FORMAT,

@@ -16,7 +16,7 @@ use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Re
 /// A list ends early when the records that were read for it have this size.
 const READ_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 1 << 20;
-/// So many whole errors are read at once, which is at most 2 MiB.
+/// The number of full error texts that are read at once. Together they take at most 2 MiB.
 const STEP_ERRORS: usize = 128;
 const PREVIEW_CHARS: usize = 200;
 
@@ -123,13 +123,14 @@ impl Replica {
         Ok(Some(list))
     }
 
-    /// Adds the causes of a queue's failed jobs. The group has only a part of each error, and not its kind.
+    /// Sets the `cause` of retrying and dead jobs from the notes that hold their full errors. The group's state is not
+    /// enough, because it stores a shortened error without the error's kind.
     pub(super) async fn add_causes(&self, queue: &str, jobs: &mut [ListedJob]) -> Result<(), FetchError> {
         for jobs in jobs.chunks_mut(STEP_ERRORS) {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
-                // A dead letter may come from a deleted topic of the same name.
+                // Compare the ids, because a dead letter may come from a deleted topic of the same name.
                 view.errors
                     .last()?
                     .filter(|_| job.id.as_ref() == Some(&view.record.id))
@@ -137,7 +138,7 @@ impl Replica {
             let offsets: Vec<_> = jobs.iter().map(note_of).collect();
             let wanted = offsets.iter().flatten().copied().collect();
             let notes = match self.load_all(NOTES_TOPIC, wanted).await {
-                // Reading has reported the damage, and the list can do without the causes.
+                // The failed read has already reported the damage. Return the list without the causes.
                 Err(FetchError::Io(_)) => return Ok(()),
                 notes => notes?,
             };

@@ -204,7 +204,8 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns false for a header that the record has as a field, or that every job gets by default.
+/// Returns whether to show a header as set by the producer. This excludes headers that are also fields of the job
+/// record, and the default result TTL.
 fn is_producers((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
@@ -214,7 +215,7 @@ fn is_producers((name, value): &(String, String)) -> bool {
 }
 
 impl Loaded {
-    /// Returns all that a search for a text looks at, with the names of the fields.
+    /// Returns `(field name, content)` for each part of the job that a text search covers.
     pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let record = &self.view.record;
         let [data, result] =

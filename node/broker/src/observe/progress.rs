@@ -38,13 +38,15 @@ const MANY_RETRYING: u64 = 10;
 /// A group is unreliable if this share of its recent attempts has failed, in at least `UNRELIABLE_JOBS` different jobs.
 const UNRELIABLE_SHARE: f64 = 0.2;
 const UNRELIABLE_JOBS: f64 = 5.0;
-/// After this many successes in a row, the earlier failures no longer count. At `UNRELIABLE_SHARE`, that is a chance of 1 %.
+/// After this many successes in a row, earlier failures no longer count. A group that still fails at the rate
+/// `UNRELIABLE_SHARE` has only a 1 % chance of such a streak.
 const RECOVERED: u64 = 20;
-/// A group whose failed jobs have all ended is no longer unreliable after this time without a failure. Where jobs fail
-/// seldom, it takes this many of the usual gaps between them.
+/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for `CALM_MS`. If
+/// failures are rare, the wait is `CALM_GAPS` times the usual gap between failures.
 const CALM_MS: u64 = 3_000;
 const CALM_GAPS: u64 = 4;
-/// The time constants of the rates and of the shares, in seconds.
+/// The time constants of the decaying sums, in seconds. `SHORT_S` is for the current rates, and `LONG_S` for the share
+/// of failures.
 const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
 
@@ -127,12 +129,13 @@ pub(crate) struct Pace {
     attempts: Attempts,
     short: Recent,
     long: Recent,
-    /// Like `long`, but begins again when the group has recovered.
+    /// The same sums as `long`, but reset when the group has recovered.
     judged: Recent,
-    /// When a job last failed for the first time, and the usual gap between such rounds.
+    /// Tracks the rounds in which some job had its first failure:
+    /// `(time of the latest round, usual gap between the rounds in milliseconds)`.
     new_failures: Option<(Instant, u64)>,
-    /// Three times, in this order: since when jobs are open and none was done, since when jobs have been waiting, and since
-    /// when jobs could start and none did.
+    /// `stalled_since`: since when jobs have been open and none has succeeded. `waiting_since`: since when jobs have
+    /// been waiting. `idle_since`: since when jobs could have started and none has.
     stalled_since: Instant,
     waiting_since: Instant,
     idle_since: Instant,
@@ -141,7 +144,7 @@ pub(crate) struct Pace {
     last_failure: Option<Instant>,
     /// The successes in the rounds after `last_failure`.
     good_in_a_row: u64,
-    /// The oldest delivery, and when it was first seen.
+    /// `(number of the oldest running delivery, time at which it was first seen)`.
     running: Option<(u64, Instant)>,
     /// The usual run time of an attempt: a slowly decaying maximum of each round's mean run time.
     usual_ms: Option<u64>,
@@ -262,7 +265,8 @@ impl Pace {
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
         self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        // If the group had no jobs in the last round, they may have arrived just now. So its timers start now, too.
+        // Also restart the timers if the group had no jobs in the previous round, because its jobs may have arrived
+        // only just now.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),
@@ -293,7 +297,8 @@ impl Pace {
                 earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms(last, now)) / 4),
             ));
         }
-        // Where each job dies at its first attempt, a streak has only dead jobs to show.
+        // Dead jobs can also keep a streak of failures going. If every job dies at its first attempt, no failed job is
+        // ever open.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.calm_ms(), now)
             || (facts.counts.dead > 0 && (facts.counts.running > 0 || self.has_failed_within(LONG_MS, now)));

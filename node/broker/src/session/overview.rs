@@ -1,6 +1,7 @@
-//! Lists the workers of the queues, and the figures for each name of job.
+//! Lists the workers of the queues, and the figures (counts and durations) for each job name.
 //!
-//! People need both most during an outage. So a node that cannot confirm that it is current answers anyway, and says so.
+//! Operators need these lists most during an outage. So a node that cannot confirm that its state is up to date still
+//! answers, and marks the answer as stale.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
@@ -18,18 +19,19 @@ use crate::{
     budget::output::Account, platform::pauses::share_thread, refusal::GroupRefusal, replica::Replica,
 };
 
-/// How long a request waits for a majority.
+/// How long a request waits for a majority to confirm that this node is up to date.
 const CONFIRMATION: Duration = Duration::from_millis(500);
 /// About this many consumers and holders are visited under one lock of the state.
 const STEP: usize = 512;
-/// A page of figures takes no further queue once it has this many names.
+/// No more queues are added to a page of figures once it holds this many job names.
 const PAGE_NAMES: usize = 32;
 
-/// The holders to list: each with its group, its token and the number of its jobs.
+/// `(group, holder's token, number of running jobs)` for each holder to list.
 type Seats = Vec<(Key, u64, u64)>;
 
 impl Session {
-    /// Lists the workers of the queues that the user may see. Their jobs need the right to read the queue.
+    /// Lists the workers of the queues that the user may see. Running jobs are included only for queues that the user
+    /// may also read.
     pub async fn workers(
         &self,
         queue: Option<&str>,
@@ -39,7 +41,8 @@ impl Session {
         let (replica, is_stale) = self.newest_replica().await?;
         let _room = account.room_for_answer(0).await;
         let (mut seats, left_out) = self.seats(&replica, queue, name).await;
-        // Holders with few jobs go first, and leave the rest of their share to the others.
+        // The holders share a budget of `MAX_LISTED_RUNNING` listed jobs. Those with few jobs go first, so that the
+        // others can use what is left over.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {
@@ -77,7 +80,7 @@ impl Session {
         Ok(list)
     }
 
-    /// Finds the requested holders, and counts those beyond [`MAX_LISTED_WORKERS`].
+    /// Returns `(matching holders, number of holders omitted)`. The limit is [`MAX_LISTED_WORKERS`].
     async fn seats(&self, replica: &Replica, queue: Option<&str>, name: Option<&str>) -> (Seats, u64) {
         let (mut seats, mut left_out) = (Seats::new(), 0);
         let mut next = Some(Key::queue(queue.unwrap_or_default()));
@@ -110,7 +113,8 @@ impl Session {
         (seats, left_out)
     }
 
-    /// Returns the figures of `queue`, or a page of the queues behind `after` that the user may read.
+    /// Returns the figures of `queue`. Without `queue`, returns one page of figures for the queues that the user may
+    /// read, starting after the name `after`.
     pub async fn figures(
         &self,
         queue: Option<&str>,

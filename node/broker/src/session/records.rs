@@ -128,7 +128,8 @@ impl Session {
         Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
     }
 
-    /// Returns what the state knows of a job, with a strong read. It costs the same however large the job's texts are.
+    /// Returns a job's record without loading its data, result or full errors, so their size does not affect the cost.
+    /// This is a strong read.
     pub async fn job_outline(
         &self,
         queue: &str,

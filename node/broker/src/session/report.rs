@@ -91,7 +91,7 @@ impl Report {
         Some((replica.job_counts(&state, &key)?, is_paused))
     }
 
-    /// Returns the sums for each name of job.
+    /// Returns each queue's cumulative counts and durations by job name.
     pub fn figure_totals(&self) -> Vec<QueueTotals> {
         let Some(replica) = self.0.broker.replica() else {
             return Vec::new();
@@ -157,7 +157,7 @@ impl Report {
         Ok(broker.overview(&*broker.serving()?, query).await)
     }
 
-    /// Ranks and searches all queues.
+    /// Lists the queues that match `query`, in ranked order.
     pub async fn queue_list(&self, query: &QueueQuery) -> Result<QueueList, Unavailable> {
         let broker = &self.0.broker;
         Ok(broker.queue_list(&*broker.serving()?, query).await)

@@ -173,8 +173,8 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // Trim before adding the attempt. It may be withdrawn as unsent, and must not have displaced an older attempt
-            // then.
+            // Drop an old attempt before adding the new one, not after. The new attempt may be withdrawn as unsent, and
+            // the card must then still have `KEPT_RUNS` attempts.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
             card.runs.push(Run {
                 start_ms: card.since_enqueue(date_ms),

@@ -1,7 +1,7 @@
 //! Applies the records that bring topics back from a backup (`crate::restores`).
 //!
-//! Records, cards, joins and pending jobs arrive first, while nothing acts on them. Then one entry adds the groups. A record that
-//! has expired in between is a deletion like any other, which they follow afterwards.
+//! Records, cards, joins and pending jobs are restored first, while the topics have no groups. Then one entry adds the
+//! groups. If a record has expired in between, the groups handle that like any other deletion.
 
 mod contents;
 

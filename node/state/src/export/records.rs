@@ -28,7 +28,8 @@ use crate::{
 
 /// A batch ends at this size or at [`batch_records`], so that other clients wait only briefly behind it.
 const BATCH_BYTES: usize = 256 << 10;
-/// More deleted records than this in a row cost a commit instead of fillers.
+/// The longest gap in a topic's offsets that is bridged with filler records. At a longer gap, a new batch begins
+/// instead.
 const MOST_FILLERS: u64 = if cfg!(test) { 2 } else { 64 };
 
 fn batch_records() -> usize {

@@ -237,8 +237,9 @@ impl Card {
         date_ms.saturating_sub(self.enqueued_ms)
     }
 
-    /// Ends the last attempt. A worker's own answer also corrects an earlier end, because a receipt outlives its timeout.
-    /// Returns the outcome and the duration, if the attempt had not ended before.
+    /// Records the outcome of the last attempt. A worker's answer overwrites an earlier outcome, because a worker can
+    /// still answer after a timeout. Returns `(outcome, duration in milliseconds)`, unless the attempt had already
+    /// ended.
     pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) -> Option<(AttemptOutcome, u64)> {
         use AttemptOutcome::{Stopped, TimedOut, WorkerLost};
         let (now_ms, is_answer) = (

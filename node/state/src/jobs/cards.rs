@@ -34,10 +34,10 @@ struct Indexes {
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
-    /// The number of the register and the offset of each card in `letters`.
+    /// `(register number, offset)` for each card in `letters`.
     lettered: BTreeSet<(u64, u64)>,
     crashes: BTreeSet<((u64, u64), u64)>,
-    /// The number of cards of each register that has some.
+    /// The number of cards by register number. Empty registers have no entry.
     counts: BTreeMap<u64, u64>,
     open_steps: u64,
     finished: u64,
@@ -239,7 +239,8 @@ impl Cards {
         last.map(|(_, offset)| *offset)
     }
 
-    /// Returns the slot of the first unreported crash that is due.
+    /// Returns the slot of the first job that died by a crash or timeout, and that a worker may claim for reporting at
+    /// `now_ms`.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes

@@ -1,8 +1,8 @@
-//! A day of figures for each name of job, so that a person can see which jobs are slow, and since when.
+//! Keeps a day of *figures* (counts and durations) for each job name, to show which jobs are slow, and since when.
 //!
-//! The cards cannot answer that: they go early, and there are millions. So each start and end of an attempt is added to the
-//! *row* of its queue and name. The rows are part of the state, which makes them the same on every node and lets them outlast a
-//! restart. No decision of `apply` depends on them.
+//! The figures cannot be computed from the cards, which are removed too soon and can number millions. So each start and
+//! end of an attempt is added to the *row* for its queue and job name. The rows are part of the state, so they are the
+//! same on every node and survive a restart. No decision of `apply` depends on them.
 
 mod row;
 mod versions;
@@ -24,20 +24,22 @@ use crate::{
     now::Now,
 };
 
-/// A row goes after this time without a job. It is more than a day, so that a nightly job keeps its row.
+/// A row is removed after this time without a job. It is more than a day, so that a nightly job keeps its row.
 const IDLE_MS: u64 = 26 * 3_600_000;
 
-/// The number of a register, and a name. The name is empty for unnamed jobs, and `None` for the names that found no room.
+/// `(register number, job name)`. The name is empty for unnamed jobs. `None` is the shared row for all names beyond the
+/// limits.
 pub(crate) type RowKey = (u64, Option<Arc<str>>);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
     pub(super) rows: Journaled<RowKey, Arc<Row>>,
-    /// Only a register with rows has these.
+    /// The workers' versions by register number. Only registers with rows have an entry.
     pub(super) versions: Journaled<u64, Arc<Versions>>,
     /// A generous estimate of the encoded size.
     bytes: usize,
-    /// No row is idle before this time of the replicated clock. It only saves searches, and may differ between nodes.
+    /// No row expires before this time of the replicated clock. The value only avoids needless scans, so it may differ
+    /// between nodes.
     busy_until_ms: u64,
 }
 
@@ -77,7 +79,7 @@ impl Figures {
         self.add_to_row(&key, event, now);
     }
 
-    /// Returns whether the row exists.
+    /// Adds `event` to the row at `key`. Returns false if there is no such row.
     fn add_to_row(&mut self, key: &RowKey, event: &Bucket, now: Now) -> bool {
         let growth = self.rows.edit(key, |row| {
             let before = row.bytes();

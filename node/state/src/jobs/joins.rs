@@ -104,7 +104,7 @@ impl Child {
 }
 
 impl Chore {
-    /// The time of a chore that waits for the groups of its restore.
+    /// The `due_ms` of a restored chore that must not run until the groups have been restored too.
     pub(crate) const HELD: u64 = u64::MAX;
 }
 
@@ -224,7 +224,7 @@ impl Joins {
 
     /// Records a child's final state in its join. An `end` of `None` means that the child is open again.
     pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
-        // A restore can be given up before a join has all its children.
+        // Check the position too, because an aborted restore can leave a join without some of its children.
         if self
             .get(link.join)
             .is_none_or(|join| join.is_final() || link.position >= join.counts.total)

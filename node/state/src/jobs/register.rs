@@ -22,7 +22,7 @@ pub(crate) struct Register {
     pub next_delayed: u64,
     /// The number of jobs that were cancelled while they were delayed.
     pub cancelled_delayed: u64,
-    /// The topic's first offset when its deletions were last followed.
+    /// The topic's first offset at the last check for deleted records.
     pub start: u64,
     /// The last purge of the whole queue: `(offset below which it deleted, time by the replicated clock)`.
     pub purged: (u64, u64),

@@ -44,7 +44,7 @@ impl JobChanges {
     }
 }
 
-/// The sum of several [`JobChanges`]. It has no indexes.
+/// The result of replaying several [`JobChanges`]: the stored data of `Jobs`, without its indexes.
 #[derive(Default)]
 pub(crate) struct SavedJobs {
     pub(super) registers: Journaled<u64, Register>,

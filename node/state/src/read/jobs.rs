@@ -46,7 +46,7 @@ pub struct JobView {
     pub due: Option<Due>,
     /// For how long the job was delayed before it got its offset.
     pub delayed_ms: u64,
-    /// For an ended job, the replicated clock at about its enqueue, and at its end.
+    /// For an ended job, `(approximate enqueue time, end time)` by the replicated clock.
     pub lifetime_ms: Option<(u64, u64)>,
     /// The size of the job's data. `note_bytes` is the total size of its result and errors.
     pub data_bytes: u64,

@@ -59,12 +59,12 @@ pub(crate) enum Part {
         serial: u64,
         place: NotePlace,
     },
-    /// A join without its children. Its parent is in the queue of the record.
+    /// A join without its children. The topic of this log record names the parent's queue.
     Join {
         id: u64,
         join: Join,
     },
-    /// The next children of a join. Their numbers are positions among the sorted topics of the restore.
+    /// The next children of a join. Here a child's `number` is an index into the sorted topics of the restore.
     Children {
         id: u64,
         children: Vec<Child>,
@@ -77,7 +77,7 @@ pub(crate) enum Part {
     /// A piece of the encoded [`Opening`], which can be larger than an entry.
     Stage(Bytes),
     Open,
-    /// Lets the chore of this join begin.
+    /// Releases the chore of the join with this id. Chores are held until the groups are restored.
     Chore(u64),
     /// Delayed messages come after `Open`, because they may be due at once.
     Delayed {
@@ -125,7 +125,7 @@ pub(crate) struct Group {
     pub key: Key,
     /// Whether the dead-letter offsets that the group stores refer to the restored dead-letter topic.
     pub has_letters: bool,
-    /// The consumer, as in a snapshot, but without its pending jobs and locks.
+    /// The group's state, encoded as in a snapshot, but without its pending jobs and locks.
     pub bytes: Bytes,
 }
 

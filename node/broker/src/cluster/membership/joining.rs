@@ -225,7 +225,8 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     Ok(true)
 }
 
-/// Only the first node of a restored cluster knows that its backup is missing. The alert must not depend on that node.
+/// Tells a joining node which backups are missing. After a restore only the first node knows this, and the alert must
+/// survive the loss of that node.
 async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) -> anyhow::Result<()> {
     const LOST: &str = "the connection to it was lost";
     let [continuous, file] = replica.backups.missing();

@@ -1,4 +1,4 @@
-//! Tests loaded jobs against a filter, and shows where they have its text.
+//! Tests loaded jobs against a search filter, and extracts the passage in which a job contains the search text.
 
 use wiber_protocol::job::{JobFilter, JobMatch, JobStatus};
 
@@ -26,7 +26,7 @@ impl<'a> Matcher<'a> {
             .ended_ms
             .filter(|_| record.state == JobStatus::Dead)
             .or(record.enqueued_ms);
-        // Of a job from before log format 5 whose data has gone, not even the id is known.
+        // Skip jobs without an id. They date from before log format 5, and their data has been deleted.
         !record.id.is_empty()
             && filter.state.is_none_or(|state| state == record.state)
             && (filter.name.is_none() || filter.name == record.name)
@@ -39,7 +39,8 @@ impl<'a> Matcher<'a> {
                 .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
     }
 
-    /// Returns the first match that is no part of a longer number, or else the first one.
+    /// Returns the first match that is not part of a longer number, as "12" is in "3124". Falls back to the first match
+    /// of any kind.
     pub(super) fn best_match(&mut self, job: &Loaded) -> Option<JobMatch> {
         let (needle, mut first) = (self.needle.as_mut()?, None);
         for (field, text) in job.texts() {
@@ -68,7 +69,7 @@ fn excerpt(field: &str, text: &[u8], start: usize, end: usize) -> JobMatch {
     let [before, found, after] =
         [first..start, start..end, end..last].map(|part| String::from_utf8_lossy(&text[part]));
     let mark = |is_cut| if is_cut { "…" } else { "" };
-    // A cut may split a character.
+    // Cutting out the context may have split a UTF-8 character, so trim replacement characters at both ends.
     JobMatch {
         field: field.to_owned(),
         before: [

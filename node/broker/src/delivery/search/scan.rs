@@ -1,4 +1,5 @@
-//! A search that looks at a given number of jobs and says how far it has come, so that a client can merge several queues.
+//! Searches a bounded number of jobs and reports how far the search got. A client needs that progress to merge the
+//! results from several queues.
 
 use tokio::time::Instant;
 use wiber_protocol::job::{JobFilter, JobPage, JobRecord, JobRef, JobScan, ScanPlace};
@@ -20,7 +21,7 @@ fn arrival_ms(job: &Loaded) -> Option<i64> {
 }
 
 impl Replica {
-    /// Ends after `visits` jobs, or after `limit` matches.
+    /// Searches `queue` until it has visited `visits` jobs or found `limit` matches.
     pub(super) async fn scan_jobs(
         &self,
         queue: &str,

@@ -1,4 +1,5 @@
-//! A step of a search in two passes. The first finds the few jobs that may match, and the second loads only these.
+//! Runs one step of a job search in two passes. The first pass finds the *suspects*: the few jobs that may match. The
+//! second pass loads only the suspects.
 
 use wiber_protocol::job::JobFilter;
 use wiber_state::{Glance, SearchPosition, SearchStep};
@@ -14,10 +15,10 @@ use crate::{
 /// A step ends when it has this many jobs to load.
 const STEP_SUSPECTS: usize = 256;
 
-/// The time of a visited job, and the job if it may match.
+/// `(arrival time in milliseconds, loaded job)` for a visited job. The job is `None` if it cannot match.
 pub(super) type Sifted = (Option<i64>, Option<Box<Loaded>>);
 
-/// Ends a step behind the first job for which `is_last` holds.
+/// Truncates a step after the first job for which `is_last` returns true. The next step resumes there.
 fn shorten<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
     if let Some(last) = jobs.iter_mut().position(|(job, _)| is_last(job)) {
         jobs.truncate(last + 1);
@@ -55,7 +56,7 @@ impl Replica {
             .map(Box::new);
         let jobs = step.0.into_iter().map(|(glance, behind)| {
             let job = if glance.is_suspect { loaded.next() } else { None };
-            // Only its message has the time of a job from before log format 5.
+            // For a job from before log format 5, the enqueue time must come from the loaded message.
             let at_ms = glance.at_ms.or_else(|| job.as_ref()?.view.record.enqueued_ms);
             ((at_ms, job), behind)
         });

@@ -34,7 +34,7 @@ pub(super) struct Page {
     pub unread: Selection,
     left_bytes: usize,
     pub records: Vec<Committed>,
-    /// If present, it gets the records, and `records` stays empty.
+    /// Set for a text search. The records then go to the sieve, and `records` stays empty.
     pub sieve: Option<Box<Sieve>>,
 }
 
@@ -178,8 +178,8 @@ impl Page {
         Ok(())
     }
 
-    /// Skips the records of an entry that lacks the sieve's text, and returns whether it has. Only the `next` entry tells
-    /// where they end.
+    /// Skips the records of `entry` if it lacks the search text, and returns true if they were skipped. Skipping needs
+    /// `next`, the position of the next entry, which tells at which offset the records end.
     fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((sieve, next)) = self.sieve.as_mut().zip(next) else {
             return false;

@@ -1,4 +1,5 @@
-//! Finds the records that contain a text. A log entry has its texts as they are, so an entry without the text is not decoded.
+//! Finds the records that contain a search text. A log entry stores strings verbatim, so its raw bytes are searched
+//! first, and an entry without a match need not be decoded.
 
 use memchr::memmem::Finder;
 use wiber_protocol::record::Record;
@@ -7,11 +8,11 @@ use wiber_state::{Filter, Query, Start};
 use super::{FetchError, OnDamage, PAGE_BYTES, page::Page};
 use crate::replica::Replica;
 
-/// A text to find, in any case of ASCII letters.
+/// A search text. Matching ignores ASCII case.
 #[derive(Clone)]
 pub(crate) struct Needle {
     finder: Finder<'static>,
-    /// Holds the searched bytes in lower case. `None` if the text has no letters.
+    /// A buffer for a lowercase copy of the input. `None` if the search text has no ASCII letters.
     lowered: Option<Vec<u8>>,
 }
 
@@ -41,7 +42,7 @@ impl Needle {
     }
 }
 
-/// Takes the records of a page, and keeps only the offsets of those with the text.
+/// Collects the offsets of the records that contain the search text, while a page is read.
 pub(super) struct Sieve {
     pub needle: Needle,
     offsets: Vec<u64>,
@@ -66,8 +67,8 @@ impl Sieve {
 }
 
 impl Replica {
-    /// Returns those of the sorted `offsets` whose body, key, unique name or headers contain the text. The caller must limit
-    /// the size of the records.
+    /// Returns the offsets of the records whose body, key, unique name or headers contain `needle`. Reads the records
+    /// at `offsets`, which must be sorted. The caller must limit their total size.
     pub(crate) async fn sift(
         &self,
         topic: &str,

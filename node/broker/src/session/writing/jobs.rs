@@ -193,8 +193,9 @@ impl Writer {
         Ok(finish)
     }
 
-    /// Copies the result of a child from the `messages` of a worker with an older library. That worker sends its result to
-    /// `results.<queue>`, where it could expire before the parent wakes. The copy stays as long as the parent needs it.
+    /// Returns a copy of a child job's result, if `messages` contains one. A worker with an older library sends the
+    /// result to `results.<queue>`, where it could expire before the parent wakes. The copy is kept as long as the
+    /// parent needs it.
     pub(super) fn result_for_parent(&self, finish: &Finish, messages: &[Message]) -> Option<JobResult> {
         let (queue, replica) = (&*finish.key.topic, self.session.broker.serving().ok()?);
         let is_own = |id: &str| {

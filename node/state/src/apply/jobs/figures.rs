@@ -1,4 +1,4 @@
-//! Decides what the start and the end of an attempt add to the figures of its name (`jobs/figures.rs`).
+//! Updates the counts and durations for a job's name when an attempt starts or ends. See `jobs/figures.rs`.
 
 use wiber_protocol::job::{AttemptOutcome, Bucket, Durations};
 
@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl State {
-    /// `card` already has the new attempt.
+    /// Records the waiting time and the worker's version when an attempt starts. `card` must already include the new
+    /// attempt.
     pub(super) fn count_start(
         &mut self,
         number: u64,
@@ -25,7 +26,7 @@ impl State {
                     .saturating_sub(card.release.map_or(0, |(_, ms)| ms)),
             ),
             (DueSince::ClockMs(due_ms), _) => Some(now.clock_ms.saturating_sub(due_ms)),
-            // A stored job gets here if it is older than its card, or its group was moved back.
+            // The waiting time is unknown. With `Stored`, the job is older than its card, or its group was rewound.
             (DueSince::Stored | DueSince::Unknown, _) => None,
         };
         event.waited = waited_ms.map(Durations::single).unwrap_or_default();
@@ -45,7 +46,8 @@ impl State {
         }
     }
 
-    /// `run` is the result of [`Card::end_run`]. A job can be done without one, if its answer comes after the timeout.
+    /// Records the end of an attempt. `run` is the result of [`Card::end_run`]. It can be `None` although `is_done` is
+    /// true, if the worker answered after the timeout.
     pub(super) fn count_end(
         &mut self,
         number: u64,
@@ -57,7 +59,7 @@ impl State {
         let mut event = Bucket::default();
         event.done = is_done.into();
         event.failed = matches!(run, Some((Failed | Rejected | TimedOut | WorkerLost, _))).into();
-        // The other attempts were cut short, so their durations say nothing about the handler.
+        // Attempts with any other outcome were interrupted, so their durations say nothing about the handler.
         if let Some((Done | Failed | Rejected | TimedOut | Slept, ms)) = run {
             event.ran = Durations::single(ms);
         }

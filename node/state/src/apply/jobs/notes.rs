@@ -60,7 +60,8 @@ impl State {
         self.jobs
             .cards
             .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                // A note takes the place of a released result, because only the note stays as long as the card.
+                // The note replaces any reference to `results.<queue>`, because only a note is kept as long as the
+                // card.
                 (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
                     end.result = StoredResult::Note(offset);
                 }

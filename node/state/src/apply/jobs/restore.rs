@@ -47,7 +47,8 @@ impl State {
         }
     }
 
-    /// Adds a join without children. Returns false unless a card of the register has it, because only that card removes it.
+    /// Restores a join without its children. Returns false if the id is taken, or if the parent's card does not refer
+    /// to the join. A join is removed only through that card, so it would otherwise leak.
     pub(in crate::apply) fn restore_join(&mut self, number: u64, id: u64, mut join: Join) -> bool {
         let parent = self.jobs.cards.get(number, Slot::Offset(join.parent.1));
         let fits = self.jobs.joins.get(id).is_none()

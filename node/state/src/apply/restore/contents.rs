@@ -154,7 +154,8 @@ impl State {
         }
     }
 
-    /// `number` is the register of the parent. A child in a queue that is not restored has no card here.
+    /// Adds `children` to the restored join `id`. `number` identifies the parent's register. A child whose queue is not
+    /// restored has no card in this cluster.
     pub(super) fn restore_children(
         &mut self,
         token: u64,
@@ -187,7 +188,7 @@ impl State {
         Ok(())
     }
 
-    /// Counts a piece of this size, and returns the restore that will keep it.
+    /// Counts `bytes` against the restore's limit of staged data, and returns the restore.
     pub(super) fn stage(&mut self, token: u64, bytes: usize) -> Decided<&mut Restore> {
         let restore = self.restores.open.get_mut(&token).ok_or(UNFIT)?;
         restore.staged_bytes += bytes as u64;

@@ -1,6 +1,7 @@
 //! Copies a group from a backup into a running cluster.
 //!
-//! A restored topic keeps its offsets. So the group keeps its jobs, locks, lanes and counts, and only its times change.
+//! A restored topic keeps its offsets. So the group keeps its jobs, locks, lanes and counts. Only its times must be
+//! converted to the new cluster's clock.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -101,7 +102,7 @@ impl Consumer {
         group.encode_apart(RESTORE_FORMAT)
     }
 
-    /// The inverse of [`Self::pack`]. Returns `None` unless the group is consistent and at rest.
+    /// Decodes the output of [`Self::pack`]. Returns `None` unless the group is consistent, paused and without holders.
     pub(crate) fn unpack(bytes: Bytes, arrived: &Arriving) -> Option<Self> {
         Self::read_apart(&mut Reader::new(bytes), arrived)
             .filter(|group| group.era == Era::Format5 && group.is_at_rest() && group.holders.is_consistent())

@@ -91,7 +91,7 @@ impl Consumer {
         Ok(consumer.into())
     }
 
-    /// Encodes a group without its pending jobs and its locks, and returns these apart.
+    /// Splits a group into `(encoded group, pending jobs and locks)`. The encoding omits the jobs and locks.
     pub(crate) fn encode_apart(mut self, format: u32) -> (Bytes, Arriving) {
         let apart = self.backlog.depart(std::mem::take(&mut self.pending));
         (self.encode(format), apart)
@@ -105,7 +105,7 @@ impl Consumer {
         Some(group)
     }
 
-    /// Returns about the size of the encoding. Long keys make it larger.
+    /// Estimates the encoded size in bytes. The estimate is too low if keys are long.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (128 + self.definition.config.len()
             + 64 * (self.pending.len() + self.holders.iter().len() + self.observers.events.0.len())

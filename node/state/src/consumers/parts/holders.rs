@@ -37,9 +37,9 @@ pub struct Holder {
     pub(crate) address: Option<Arc<str>>,
     /// The details that a queue's worker has reported, such as its name and version. Stored from log format 5 on.
     pub worker: Option<Arc<WorkerInfo>>,
-    /// By the replicated clock.
+    /// When the holder joined, by the replicated clock.
     pub joined_ms: u64,
-    /// From log format 4 on, this is 0 for a member that drains.
+    /// The maximum number of records held at once. From log format 4 on, a drain sets this to 0.
     pub(crate) max_in_flight: u64,
     /// How many more records the holder may receive.
     pub(crate) remaining: u64,

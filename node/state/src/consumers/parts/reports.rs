@@ -52,14 +52,14 @@ pub(crate) enum JobEvent {
     Unparked,
 }
 
-/// Since when a job that starts could have started.
+/// The moment at which a job became ready to run. Its waiting time is measured from then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DueSince {
-    /// Since it got its offset.
+    /// When the job got its offset.
     Stored,
-    /// Since the end of its backoff, deferral or sleep.
+    /// When the job's backoff, deferral or sleep ended, by the replicated clock.
     ClockMs(u64),
-    /// It was redriven, or its last delivery has reached no worker.
+    /// The job was redriven, or its last delivery reached no worker.
     Unknown,
 }
 

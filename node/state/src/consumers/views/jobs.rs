@@ -139,8 +139,8 @@ impl Consumer {
             .max(pending.map(|(offset, _)| *offset))
     }
 
-    /// Returns an offset below `end` such that no job between the two is in `state`, or `None` if no job below `end` is.
-    /// The state must be an open one, or dead.
+    /// Returns the next offset below `end` at which a job may be in `state`, or `None` if there is none. No match is
+    /// skipped, but the caller must check the candidate. `state` must be an open state or `Dead`.
     pub(crate) fn candidate_below(
         &self,
         key: &Key,
@@ -152,7 +152,7 @@ impl Consumer {
         const PASSED: usize = 64;
         let may_be = |job: &Pending| match job.state() {
             _ if job.is_asleep() => state == JobStatus::Sleeping,
-            // It may have timed out.
+            // A running job may have timed out, and then counts as retrying.
             JobState::Running => matches!(state, JobStatus::Running | JobStatus::Retrying),
             other => state == other.into(),
         };
@@ -173,7 +173,7 @@ impl Consumer {
         found.map(|(_, (offset, _))| *offset).or(other)
     }
 
-    /// Returns whether `more` jobs can be cancelled in the backlog.
+    /// Returns whether the backlog has room to remember `more` additional cancelled jobs.
     pub(crate) fn can_cancel(&self, more: usize, key: &Key, topics: &Topics) -> bool {
         let fits = |cancelled: usize| cancelled + more <= MAX_CANCELLED_AHEAD;
         fits(self.backlog.noted_cancelled().len())

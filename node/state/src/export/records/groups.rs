@@ -1,6 +1,7 @@
-//! Makes the records that give restored topics their joins and their groups.
+//! Builds the log records that restore the joins and groups of topics.
 //!
-//! The groups begin to act in one entry. So all that is slow to build for millions of jobs goes ahead of it, in small pieces.
+//! A single log entry activates all groups, and must be quick to apply. So the data that grows with the number of jobs
+//! is sent before that entry, in small pieces.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,7 +15,7 @@ use crate::{
 };
 
 impl<C: Carrier> Writer<'_, C> {
-    /// `queues` has the new name of each restored register.
+    /// Adds the records that restore the joins and groups. `queues` maps register numbers to the new queue names.
     pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
         let (export, chores) = (self.export, self.add_joins(queues)?);
         let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, Opening::default());
@@ -51,7 +52,7 @@ impl<C: Carrier> Writer<'_, C> {
             .try_for_each(|id| self.add(first, &Part::Chore(id)))
     }
 
-    /// Returns the new ids of the joins that have a chore.
+    /// Adds the records that restore the joins. Returns the new ids of the joins that have a chore.
     fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
         let (export, mut chores) = (self.export, Vec::new());
         let (jobs, mut names): (_, Vec<_>) = (
@@ -66,7 +67,7 @@ impl<C: Carrier> Writer<'_, C> {
                 }
                 child.number = names.partition_point(|name| *name < new) as u64;
             } else {
-                // Nothing would ever tell the parent of this child's end.
+                // The child's queue is not restored. Mark an open child as lost, or its parent would wait for ever.
                 (child.number, child.end) = (u64::MAX, child.end.or(Some(JobState::Lost)));
             }
             child
@@ -76,7 +77,7 @@ impl<C: Carrier> Writer<'_, C> {
                 continue;
             };
             let children: Vec<_> = jobs.joins.children(old, 0).map(translate).collect();
-            // Its last open children may have been in a queue that is not restored.
+            // All children may have ended now, because those in queues that are not restored were just marked as lost.
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.conclude();
             }

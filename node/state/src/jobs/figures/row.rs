@@ -1,4 +1,4 @@
-//! The figures of one name: three series of buckets for the dashboard, and sums that only grow for Prometheus.
+//! The figures of one job name: three time series for the dashboard, and cumulative totals for Prometheus.
 
 use wiber_protocol::{
     codec::Compact,
@@ -17,7 +17,8 @@ pub const HISTOGRAM_BOUNDS_MS: [u64; 12] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameTotals {
     pub all: Bucket,
-    /// The number of durations in each class of [`HISTOGRAM_BOUNDS_MS`], up to the last class that has one.
+    /// The histogram of waiting times: one count for each bound in [`HISTOGRAM_BOUNDS_MS`], without trailing zeros.
+    /// `ran` is the same for run times.
     pub waited: Vec<u64>,
     pub ran: Vec<u64>,
 }
@@ -26,7 +27,8 @@ pub struct NameTotals {
 pub(crate) struct Row {
     /// The replicated clock at the last event.
     pub(super) active_ms: u64,
-    /// Each is sorted by time. Here `at_ms` counts in bucket lengths, which keeps it short.
+    /// The time series, each sorted by time. Here a bucket's `at_ms` is divided by the bucket length, to shorten its
+    /// encoding.
     series: [Vec<Bucket>; 3],
     pub totals: NameTotals,
 }
@@ -68,7 +70,7 @@ impl Row {
         })
     }
 
-    /// Returns a generous estimate of the encoded size. It never falls.
+    /// Returns a generous estimate of the encoded size. A row's estimate never decreases.
     pub(super) fn bytes(&self) -> usize {
         192 + 36 * self.series.iter().map(Vec::len).sum::<usize>()
     }
@@ -82,7 +84,8 @@ impl Row {
     }
 }
 
-/// Finds or adds a bucket. A full series loses only the bucket that is farthest away, so a clock that jumps does not wipe the day.
+/// Finds or adds the bucket `number`. A full series drops only the bucket farthest from `number`, so a clock jump does
+/// not erase the whole history.
 fn bucket_at(buckets: &mut Vec<Bucket>, number: i64, most: u64) -> &mut Bucket {
     if let Some(at) = buckets.iter().rposition(|bucket| bucket.at_ms == number) {
         return &mut buckets[at];

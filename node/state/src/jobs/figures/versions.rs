@@ -1,7 +1,9 @@
-//! Finds the deploys of a queue's workers, although two versions run side by side during a rolling deploy.
+//! Detects deploys from the versions that a queue's workers report. Two versions run side by side in a rolling deploy,
+//! so a job with a different version does not always mean a new deploy.
 //!
-//! A version is *live* from its first job until its workers have gone. The queue's version is the live one that came last, and
-//! each change of that is a mark. So old workers that go on or reconnect make no mark, and a withdrawn canary makes one.
+//! A version is *live* from its first job until its workers have gone. The queue's version is the live version that
+//! appeared last. A *mark* records each change of the queue's version. So old workers that keep running or reconnect
+//! add no mark, but withdrawing a canary does.
 
 use wiber_protocol::{
     codec::Compact,
@@ -22,22 +24,23 @@ const MAX_VERSION_BYTES: usize = 64;
 #[derive(Clone, Copy)]
 pub(crate) struct Sighting<'a> {
     pub version: &'a str,
-    /// For how long it has been a member. `None` for a pull.
+    /// How long the worker has been a member of the group. `None` for a pull.
     pub member_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Versions {
-    /// In the order of their arrival.
+    /// The live versions, in the order in which they appeared.
     live: Vec<Live>,
-    /// Dates and versions, oldest first. In a full list, the first one only names the previous version of the second.
+    /// `(date, version)` for each mark, oldest first. Once the list is full, the first entry serves only to tell which
+    /// version the second entry replaced.
     marks: Vec<(u64, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Live {
     version: String,
-    /// By the replicated clock.
+    /// When the version was last seen, by the replicated clock.
     seen_ms: u64,
     grace_ms: u64,
 }
@@ -52,7 +55,8 @@ pub(crate) fn short_version(version: &str) -> &str {
 }
 
 impl Versions {
-    /// Notes the start of an attempt. `is_present` tells whether a holder has a version, and is called once in a grace period.
+    /// Updates the versions when an attempt starts. `is_present` tells whether any holder still runs a given version.
+    /// It is called only when that version's grace period has expired.
     pub(super) fn note(&mut self, seen: Sighting<'_>, now: Now, is_present: impl Fn(&str) -> bool) {
         let version = short_version(seen.version);
         let grace_ms = seen.member_ms.map_or(PULL_GRACE_MS, |_| MEMBER_GRACE_MS);
@@ -66,7 +70,8 @@ impl Versions {
             }
             now.clock_ms - live.seen_ms < live.grace_ms
         });
-        // A deploy dates from the join of its first worker, and a rollback from the last sign of the withdrawn version.
+        // Backdate the mark: a deploy to when its first worker joined, and a rollback to when the withdrawn version was
+        // last seen.
         let ago_ms = if self.live.len() < MAX_LIVE && self.live.iter().all(|live| live.version != version) {
             self.live.push(Live {
                 version: version.to_owned(),

@@ -1,4 +1,4 @@
-//! Answers what the workers of a queue run now, and how the jobs of each name have fared.
+//! Reads the jobs that a queue's workers are running, and the figures (counts and durations) for each job name.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,13 +9,13 @@ use crate::{
     jobs::{NameTotals, Slot},
 };
 
-/// The sums of a queue for the metrics.
+/// A queue's cumulative counts and durations, for the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueTotals {
     pub queue: Arc<str>,
     /// The version of the last deploy.
     pub version: Option<String>,
-    /// The name is empty for unnamed jobs, and `None` for the names that have found no room.
+    /// `(job name, totals)`. The name is empty for unnamed jobs. `None` combines all names beyond the limits.
     pub names: Vec<(Option<String>, NameTotals)>,
 }
 
@@ -26,12 +26,12 @@ impl State {
             .collect()
     }
 
-    /// Returns whether a further queue would get no figures.
+    /// Returns whether the figures have reached their size limit, so that a new queue would get none.
     pub fn are_figures_full(&self) -> bool {
         self.jobs.figures.is_full()
     }
 
-    /// Returns the figures of the day before `date_ms`, or `None` if the queue has none.
+    /// Returns the figures for the 24 hours up to `date_ms`, or `None` if the queue has none.
     pub fn figures(&self, queue: &str, date_ms: u64) -> Option<QueueFigures> {
         let (number, mut figures) = (self.jobs.number_of(queue)?, QueueFigures::default());
         queue.clone_into(&mut figures.queue);

@@ -24,10 +24,11 @@ const CLOCK_SLACK_MS: u64 = 60_000;
 /// Where a search continues: `[offset, delayed, new]`. The offsets below `offset` and the delayed jobs numbered below
 /// `delayed` are not visited yet. The offsets from `new` on must be checked for delayed jobs that became due.
 pub type SearchPosition = [u64; 3];
-/// The jobs of one step, each with the position behind it, and the position at which the search goes on.
+/// `(jobs, start of the next step)`. Each job comes with the position that resumes the search after it. The next start
+/// is `None` at the end of the search.
 pub type SearchStep<T> = (Vec<(T, SearchPosition)>, Option<SearchPosition>);
 
-/// Returns when a job has got its place in its list, or 0 if that is not known.
+/// Returns when the job's delay ended, or else when the job was enqueued. Returns 0 if the time is unknown.
 fn arrival_ms(card: &Card) -> u64 {
     if card.id.is_empty() {
         0
@@ -37,13 +38,13 @@ fn arrival_ms(card: &Card) -> u64 {
 }
 
 impl State {
-    /// Returns the position above the newest job, and about how many jobs a search will visit.
+    /// Returns `(starting position of a search, estimated number of jobs to visit)`.
     pub fn start_of_search(&self, queue: &str) -> (SearchPosition, u64) {
         let Some(number) = self.jobs.number_of(queue) else {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
-        // The jobs from before the register may have no cards.
+        // Count the records too, because jobs that are older than the register may have no cards.
         let records = self.topics.get(queue).map_or(0, Topic::records);
         (
             [end, self.jobs.register(number).next_delayed, end],
@@ -51,8 +52,8 @@ impl State {
         )
     }
 
-    /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
-    /// where to go on. The caller must check the conditions that need the job's message.
+    /// Does one step of a search, newest first, and returns up to `most` jobs that may match. The caller must still
+    /// check the conditions that need the job's message.
     pub fn search_jobs(
         &self,
         queue: &str,
@@ -76,7 +77,8 @@ impl State {
         self.visit_jobs(number, filter, range, matching)
     }
 
-    /// Shows the jobs of one step to `matching`. Of the filter, only the state and the time limit the visits.
+    /// Calls `matching` for each job of one search step. Only the state and time conditions of `filter` are used to
+    /// skip jobs.
     fn visit_jobs<T>(
         &self,
         number: u64,
@@ -157,7 +159,7 @@ impl State {
         (found, Some(position))
     }
 
-    /// Does a step for an open state, or for dead jobs. The indexes lead past the done jobs, of which there may be millions.
+    /// Does one step of a search for open or dead jobs. Uses indexes to skip the done jobs, which can number millions.
     fn search_candidates<T>(
         &self,
         number: u64,
@@ -188,7 +190,7 @@ impl State {
         (found, Some(position))
     }
 
-    /// Checks the name and the key of a job, as far as they are known without its message.
+    /// Returns false if the job's name or key is known to differ from the filter. Does not read the job's message.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
             // Compare the name only if the card knows it. A card that was added for an older message was made without

@@ -153,7 +153,8 @@ impl State {
         });
     }
 
-    /// Says why a waiting or retrying job does not start, unless it only waits for a free worker.
+    /// Sets `record.held_up` to the reason why a waiting or retrying job cannot start. Does nothing if the job only
+    /// needs a free worker.
     pub fn add_hindrance(&self, queue: &str, record: &mut JobRecord, now_ms: u64) {
         let key = crate::Key::queue(queue);
         if let Some((group, offset)) = self.consumers.get(&key).zip(record.offset)

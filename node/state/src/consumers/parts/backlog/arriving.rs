@@ -1,7 +1,8 @@
-//! The pending jobs and the locks of a group that comes back from a backup.
+//! Transfers a group's pending jobs and key locks during a restore from a backup.
 //!
-//! There can be millions, so they arrive in pieces before the rest of the group: first the locks, then the jobs. A lock travels
-//! without its owner and its queue, and each job enters itself there. So the two always agree, and nothing must check them at once.
+//! There can be millions, so they arrive in pieces before the rest of the group: first the locks, then the jobs. A lock
+//! is sent without its owner and its queued jobs. Each arriving job adds itself to the lock of its key. So locks and
+//! jobs always agree, and no long check is needed at the end.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl Arriving {
         })
     }
 
-    /// Adds the next piece. After an error, a part of it may be added.
+    /// Decodes and adds the next piece. An error may leave the piece partly added.
     pub(crate) fn add(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         let max_attempts = reader.get("limit of attempts")?;
         if self.jobs.is_empty() {
@@ -91,7 +92,8 @@ impl Arriving {
         Ok(())
     }
 
-    /// Returns `None` if a group at rest cannot have this job beside the others.
+    /// Adds a job, and enters it in the lock of its key. Returns `None` if the job is at a worker, or conflicts with
+    /// the jobs and locks received so far.
     fn add_job(&mut self, offset: u64, job: Pending) -> Option<()> {
         (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
         match (&job.key, job.place) {
@@ -115,7 +117,7 @@ impl Arriving {
     }
 }
 
-/// A checkpoint has all that has arrived as one piece.
+/// Encodes all locks and jobs received so far as one piece. Checkpoints use this encoding too.
 impl Wire for Arriving {
     fn put(&self, out: &mut BytesMut) {
         put!(out, self.max_attempts, self.locks.len() as u64);

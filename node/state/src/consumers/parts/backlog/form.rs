@@ -194,8 +194,8 @@ impl Backlog {
         }
     }
 
-    /// Call it when the pending jobs and the settings of lanes are read. The lanes of a restored group count the jobs that
-    /// have `arrived` instead.
+    /// Decodes the lanes. Call it after the pending jobs and the settings of lanes have been decoded. During a restore,
+    /// the lanes count the jobs in `arrived` instead of `jobs`.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,

@@ -122,7 +122,7 @@ impl Backlog {
         self.locks.get(key).is_some_and(|lock| lock.is_taken)
     }
 
-    /// Returns for each limit whether it holds back a job of this lane, and the words for that.
+    /// Returns `(applies now, explanation for the user)` for each limit that can hold back a job of the lane `name`.
     pub(crate) fn limits(&self, name: &str, pending: &PendingJobs, now_ms: u64) -> [(bool, &'static str); 5] {
         let (lanes, group) = (self.lanes.as_ref(), &self.definition.settings);
         let lane = lanes.and_then(|lanes| Some(lanes.get(lanes.find(name)?)));

@@ -1,5 +1,5 @@
-//! The first pass of a search. Most jobs lack the sought text, and building their records would take most of the time. So this pass
-//! only says where the texts of each job are.
+//! The first pass of a text search. Most jobs do not contain the search text, and building their job records would take
+//! most of the time. So this pass only reports where each job's data, result and errors are stored.
 
 use wiber_protocol::{job::JobFilter, job_op::NOTES_TOPIC, jobs::RESULTS_PREFIX};
 
@@ -15,11 +15,11 @@ pub struct Glance {
     pub serial: u64,
     /// When the job was enqueued, or when its delay has ended.
     pub at_ms: Option<i64>,
-    /// Whether the job may match, whatever its `records` contain.
+    /// Whether the job must be loaded and tested even if its `records` lack the search text.
     pub is_suspect: bool,
-    /// The records with the job's other texts: the place of each one's topic in [`Glance::topics`], and its offset.
+    /// The records to search for the text, each as `(index into the topics, offset)`. See [`Glance::topics`].
     pub records: Vec<(usize, u64)>,
-    /// Their size.
+    /// The total size of `records`.
     pub bytes: u64,
 }
 
@@ -60,7 +60,8 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..Glance::default()
             };
-            // Delayed jobs, dead letters and the errors of open jobs are in other places.
+            // Delayed jobs, dead letters and the errors of open jobs are stored outside the three topics. Those jobs
+            // skip this block, and so remain suspects.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && glance.is_suspect
                 && filter.find.is_some()
