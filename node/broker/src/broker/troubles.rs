@@ -5,6 +5,7 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{
+    job_op::serial_at,
     lanes::{LaneWait, ListedLane},
     line::GroupLine,
 };
@@ -66,6 +67,15 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
         );
         (facts.counts, facts.signs) = (replica.job_counts(state, key)?, signs.unwrap_or_default());
         (facts.parked_keys, facts.is_paused) = (consumer.parked_count(), consumer.is_paused(now_ms));
+        let longest = facts.signs.oldest_delivery.filter(|_| key.is_queue());
+        facts.fraction = longest
+            .and_then(|(_, offset)| {
+                state
+                    .job_at(&key.topic, serial_at(offset), now_ms)?
+                    .record
+                    .progress
+            })
+            .map(|progress| progress.fraction.to_bits());
         facts.last_dead_ms = consumer.last_dead_letter_ms();
         facts.has_worker = (key.kind == Kind::Group).then(|| consumer.workers(now_ms) > 0);
         facts.is_full = pending >= consumer.definition.max_pending;

@@ -56,6 +56,8 @@ pub(crate) struct Facts {
     pub behind_sleepers: u64,
     pub signs: Signs,
     pub parked_keys: u64,
+    /// The bits of the fraction that the job of [`Signs::oldest_delivery`] has reported as its progress.
+    pub fraction: Option<u64>,
     /// The date of the last dead letter, while the group's events have it.
     pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
@@ -140,6 +142,8 @@ pub(crate) struct Pace {
     good_in_a_row: u64,
     /// The oldest delivery, and when it was first seen.
     running: Option<(u64, Instant)>,
+    /// [`Facts::fraction`], and when it last changed.
+    fraction: (Option<u64>, Instant),
     /// The longest of the recent means of the timed attempts.
     usual_ms: Option<u64>,
     /// The offset and the age of the oldest job, and whether that was read from its record.
@@ -184,6 +188,7 @@ impl Pace {
             last_failure: None,
             good_in_a_row: 0,
             running: None,
+            fraction: (None, at),
             usual_ms: None,
             oldest: None,
             waited_ms: None,
@@ -303,6 +308,9 @@ impl Pace {
                 .filter(|(seen, _)| *seen == delivery && !facts.is_out)
                 .unwrap_or((delivery, now))
         });
+        if facts.fraction != self.fraction.0 {
+            self.fraction = (facts.fraction, now);
+        }
         let ran_ms = new.timed_ms.checked_div(new.timed);
         if let Some(ran_ms) = ran_ms {
             self.usual_ms = Some(ran_ms.max(self.usual_ms.map_or(0, |usual_ms| usual_ms - usual_ms / 64)));
@@ -351,7 +359,8 @@ impl Pace {
             long_ms
         };
         let times_out = 2 * streak.timed_out > streak.failed && is_stalled;
-        let hangs = !has_no_worker && (times_out || progress.longest_ms >= most_ms);
+        let quiet_ms = progress.longest_ms.min(ms(self.fraction.1, now));
+        let hangs = !has_no_worker && (times_out || quiet_ms >= most_ms);
         let fails = !times_out
             && streak.failed >= MANY_FAILURES
             && (streak.first_failed > 1 || (counts.retrying >= MANY_RETRYING && self.long.good < 0.5))

@@ -78,6 +78,11 @@ fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
     };
     assert_eq!(harms_after(70, hold(100)), [Harm::Hung]);
     assert_eq!(harms_after(1_000, hold(600_000)), []);
+    let advancing = harms_after(70, |at, facts| {
+        hold(100)(at, facts);
+        facts.fraction = Some(at / 10);
+    });
+    assert_eq!(advancing, []);
     let harms = harms_after(35, |at, facts| {
         let of = &mut facts.signs.attempts;
         (facts.counts.running, of.failed, of.first_failed, of.timed_out) = (5, at, at, at);
