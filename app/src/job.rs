@@ -71,7 +71,7 @@ fn page(job: Job) -> AnyView {
     };
     view! {
         <div class="job-page">
-            {vec![lede(job, actions), stale_note(job.outline.error, job.is_known), reuse(job), actions.panel()]}
+            {vec![lede(job, actions), stale_note(job.outline.error, job.is_known), reuse(job), origin(job), actions.panel()]}
             {move || job.is_known.get().then(|| untrack(parts))}
         </div>
     }
@@ -124,6 +124,21 @@ fn lede(job: Job, actions: Actions) -> AnyView {
         </div>
     }
     .into_any()
+}
+
+/// Tells a fresh copy from its original, which looks much the same.
+fn origin(job: Job) -> AnyView {
+    let serial = parameter(&use_location().search.get(), "copy_of").parse::<u64>();
+    let href = serial
+        .ok()
+        .map(|serial| pages::job(&job.address.get().queue, "", Some(serial)));
+    let note = |href: &String| {
+        markup!(
+            "This is the copy. {} has its own page.",
+            anchor(href, "The original job")
+        )
+    };
+    block("job-note", memo(move || href.iter().map(note).collect()))
 }
 
 /// Points to the newer job, if the id was used again.

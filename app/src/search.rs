@@ -9,7 +9,7 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{role::UserRole, search::JobSearch, words::encoded};
 
-use self::findings::{add, gaps, headline, inside_note, reach, rows, weight};
+use self::findings::{add, gaps, headline, inside_note, reach, rows, suggestions, weight};
 use crate::{
     api::ApiError,
     job_table::table,
@@ -166,6 +166,14 @@ impl Search {
 fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     let (search, live) = (Search::begin(&sought), use_live());
     let Search { found, first, .. } = search;
+    let words = sought.clone();
+    let others = memo(move || {
+        found
+            .read()
+            .iter()
+            .map(|found| suggestions(&words, found))
+            .collect()
+    });
     let title = memo(move || match first.error.get() {
         Some(_) => "The search has failed".to_owned(),
         None => headline(&sought, found.read().as_ref()),
@@ -229,6 +237,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     );
     let below = vec![
         block("job-reach", bar),
+        block("job-note", others),
         block("job-note", memo(move || found.read().iter().map(gaps).collect())),
         table(listed(false), true, nothing, None),
     ];

@@ -40,7 +40,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
   await dashboard.open(orders.path('..'));
   await expect(dashboard.headline).toHaveText('fulfil waits to retry: ConnectionError: secret bank is down');
   const traceback = region(page, 'Attempts').locator('pre');
-  const join = { name: 'pack', children: Array.from({ length: 12 }, (_, at) => ({ queue: 'parcels', name: `pack-${at}` })) };
+  const join = { name: 'pack', children: Array.from({ length: 12 }, (_, at) => ({ queue: 'parcels', name: `pack-${at}`, text: `secret item ${at}` })) };
 
   await test.step('updates leave the selection and a form alone, and do not load the texts again', async () => {
     const loads: string[] = [];
@@ -79,6 +79,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
     await expect(names.first()).toHaveText('pack-1');
     await dashboard.press('next page');
     await expect(names).toHaveText(['pack-11']);
+    await expect(region(page, 'Children')).toContainText('secret item 11');
     await dashboard.press('1 dead');
     await page.getByRole('link', { name: 'pack-0' }).press('Enter');
     await expect(dashboard.headline).toHaveText('pack-0 is dead: ValueError: secret box');
@@ -116,7 +117,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
     const editor = page.getByLabel('The data of the new job');
     await editor.fill((await editor.inputValue()).replace('4711', '4712'));
     await dashboard.press('Enqueue as a new job');
-    await expect(page).toHaveURL(/id=copy-/);
+    await expect(page.getByText('This is the copy.')).toBeVisible();
     expect((await orders.pull()).record).toMatchObject({ text: DATA.replace('4711', '4712'), key: 'secret-key', headers });
     await dashboard.press('Cancel…');
     await dashboard.press('Cancel the job');

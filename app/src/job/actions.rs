@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wiber_api::role::UserRole;
+use wiber_api::{bidi::isolated, role::UserRole};
 use wiber_protocol::job::{JobStatus, Steered, StepKind, StepState};
 
 use super::{copying::Draft, state::Job};
@@ -41,7 +41,7 @@ pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError
             "Not retried: another job has its unique name. Retry it when that job has ended.".to_owned(),
         )),
         _ if action == "cancel" => Ok("Cancelled.".to_owned()),
-        _ => Ok("The job was made due.".to_owned()),
+        _ => Ok("The job may start now.".to_owned()),
     }
 }
 
@@ -193,6 +193,8 @@ impl Actions {
         });
         let send = move || {
             let (address, name, data) = (self.job.address.get(), name.get(), data.get());
+            let asleep = self.job.record.get().sleeps_in;
+            let other = asleep.filter(|step| step.kind == StepKind::Wait && step.name != name);
             self.run(async move {
                 if name.is_empty() {
                     return Err(ApiError::new(
@@ -206,7 +208,14 @@ impl Actions {
                 };
                 let body = json!({ "name": name, "text": data, "content_type": kind });
                 address.post::<IgnoredAny>("signal", body).await?;
-                Ok("The job has the signal.".to_owned())
+                Ok(match other {
+                    Some(wait) => format!(
+                        "“{}” is kept. The job still waits for “{}”.",
+                        isolated(&name),
+                        isolated(&wait.name)
+                    ),
+                    None => "The job has the signal.".to_owned(),
+                })
             });
         };
         let fields = vec![
@@ -225,7 +234,8 @@ impl Actions {
                 let copy = sending.await?;
                 // The user may have gone to another page meanwhile.
                 if !self.open.is_disposed() {
-                    follow(&copy.href());
+                    let original = self.job.address.get_untracked().serial.unwrap_or(0);
+                    follow(&format!("{}&copy_of={original}", copy.href()));
                 }
                 Ok("Enqueued.".to_owned())
             });

@@ -10,7 +10,7 @@ use crate::{
     live::use_live,
     markup::markup,
     reactive::{each_name, memo},
-    rest::{self, Refresh},
+    rest::{self, Loaded, Refresh},
     ui::{
         controls::{button, focus, text},
         parts::{drawing, section, span, text_if},
@@ -38,6 +38,45 @@ struct Choice {
     step: usize,
     state: &'static str,
     from: u64,
+}
+
+impl Choice {
+    fn path(self, job: Job) -> String {
+        let Self { step, state, from } = self;
+        let state = text_if(!state.is_empty(), format!("&state={state}"));
+        format!(
+            "{}&step={step}&from={from}{state}",
+            job.address.read().path("/children")
+        )
+    }
+}
+
+/// Adds the children's keys and data. A node reads these from its log, so they are asked for only when other children are listed.
+fn with_data(job: Job, choice: RwSignal<Choice>, list: Loaded<ListedChildren>) -> Memo<Vec<Listed>> {
+    let whole = rest::load::<ListedChildren>(Refresh::Never, move || {
+        text_if(job.may_read, choice.get().path(job) + "&data=true")
+    });
+    let positions: Memo<Vec<u64>> =
+        memo(move || list.read(|list| list.children.iter().map(|of| of.position).collect()));
+    Effect::new(move |before: Option<()>| {
+        if !positions.get().is_empty() && before.is_some() && !whole.is_loading() {
+            whole.reload();
+        }
+    });
+    memo(move || {
+        let known = whole.value.get().unwrap_or_default().children;
+        let children = list.value.get().unwrap_or_default().children;
+        let rows = children.into_iter().map(|mut child| {
+            if let Some(same) = known
+                .iter()
+                .find(|of| of.queue == child.queue && of.job.serial == child.job.serial)
+            {
+                (child.job.key, child.job.text) = (same.job.key.clone(), same.job.text.clone());
+            }
+            Listed::new(child.queue, child.job)
+        });
+        rows.collect()
+    })
 }
 
 pub(super) fn children(job: Job) -> AnyView {
@@ -102,14 +141,7 @@ fn listing(job: Job) -> AnyView {
             .and_then(|step| step.children)
             .unwrap_or_default()
     });
-    let list = rest::load::<ListedChildren>(Refresh::Never, move || {
-        let Choice { step, state, from } = choice.get();
-        let state = text_if(!state.is_empty(), format!("&state={state}"));
-        format!(
-            "{}&step={step}&from={from}{state}",
-            job.address.read().path("/children")
-        )
-    });
+    let list = rest::load::<ListedChildren>(Refresh::Never, move || choice.get().path(job));
     // Ended children no longer change, so their results are not read again and again.
     Effect::new(move |listed: Option<ChildCounts>| {
         let (is_due, now) = (live.seconds_shown().is_multiple_of(2), counts.get_untracked());
@@ -121,14 +153,7 @@ fn listing(job: Job) -> AnyView {
         list.reload();
         now
     });
-    let rows = memo(move || {
-        list.read(|list| {
-            list.children
-                .iter()
-                .map(|of| Listed::new(&of.queue, of.job.clone()))
-                .collect()
-        })
-    });
+    let rows = with_data(job, choice, list);
     let nothing = memo(move || match (list.error.get(), &*list.value.read()) {
         (Some(error), _) => error.detail,
         (_, None) => "Asking the cluster.".to_owned(),

@@ -92,6 +92,8 @@ pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clo
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
+    // A job's own limit is in its message, which the role `look` does not get, and which a done job may have lost.
+    let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
             .map(|most| format!(" of {}", grouped(most)))
@@ -204,7 +206,7 @@ fn hindrance(job: &JobRecord) -> Option<&str> {
 
 /// Turns the node's words into a headline.
 fn hindered(job: &JobRecord, gloss: Markup) -> Told {
-    let words = hindrance(job).unwrap_or("waits for a free worker");
+    let words = hindrance(job).unwrap_or("waits until a worker takes it");
     let verb = ["cannot start", "waits"]
         .into_iter()
         .find(|verb| words.starts_with(verb))
@@ -307,7 +309,7 @@ fn sleeping(job: &JobRecord, clock: Clock) -> Told {
     let held: Markup = job
         .held_up
         .iter()
-        .map(|words| markup!("It is held up: {}.", isolated(words)))
+        .map(|words| markup!("It is held up: {}.", linked(words)))
         .collect();
     let rest = match children.total {
         1 => " for its child".to_owned(),
@@ -319,6 +321,16 @@ fn sleeping(job: &JobRecord, clock: Clock) -> Told {
         ),
     };
     told("waits", rest, markup!("{dead}{held}"; dead, held)).and(Some(asleep))
+}
+
+/// Adds links to the node's words about a child.
+fn linked(words: &str) -> Markup {
+    let parts: Vec<_> = words.splitn(6, ' ').collect();
+    let ["the", "child", id, "in", queue, cause] = parts[..] else {
+        return bdi(words);
+    };
+    let child = anchor(&pages::job(queue, id, None), "a child");
+    markup!("{child} in {} {cause}", anchor(&pages::queue(queue), queue); child, cause)
 }
 
 fn cancelled(queue: &str, job: &JobRecord) -> Told {

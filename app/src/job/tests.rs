@@ -50,7 +50,7 @@ fn the_headline_says_what_became_of_the_job_or_what_it_waits_for() {
         "is delayed until 4 Jan, 00:00:00",
     );
     check("delayed", json!({}), "waits for the job that has its unique name");
-    check("waiting", json!({}), "waits for a free worker");
+    check("waiting", json!({}), "waits until a worker takes it");
     check("waiting", json!({"held_up": paused}), &paused[8..]);
     check("running", json!({"attempts": [failed]}), "runs on web-2");
     check(

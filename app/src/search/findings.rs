@@ -121,6 +121,33 @@ pub(super) fn reach(found: &JobSearch, clock: Clock) -> String {
     )
 }
 
+/// Suggests other texts while nothing matches: the single words, and the form in which many JSON encoders store letters like `ü`.
+pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let escaped: String = sought.encode_utf16().map(escape).collect();
+    let words = sought
+        .split([' ', '"', ':', ',', '{', '}'])
+        .chain([escaped.as_str()]);
+    let others: Vec<_> = words.filter(|word| word.len() > 1 && *word != sought).collect();
+    if others.is_empty() || jobs(found).next().is_some() {
+        return Markup::default();
+    }
+    let links = others.iter().enumerate().map(|(at, word)| {
+        markup!(
+            "{}{}",
+            text_if(at > 0, " or "),
+            anchor(&pages::search(word), word)
+        )
+    });
+    markup!(
+        "The text must occur exactly as it is stored. Try {}.",
+        links.collect::<Markup>()
+    )
+}
+
 /// Names the queues that could not be searched.
 pub(super) fn gaps(found: &JobSearch) -> Markup {
     let count = (found.unsearched_count > 0).then(|| {
@@ -196,6 +223,14 @@ mod tests {
         }
         assert_eq!((weight(&found), rows(&found, true).len()), (1, 2));
         assert_eq!(rows(&found, false)[0].job.serial, Some(1));
+    }
+
+    #[test]
+    fn a_search_without_a_match_suggests_single_words_and_escapes() {
+        let none = step(&[], None);
+        assert!(suggestions("\"order\": 4711", &none).contains(">4711<"));
+        assert!(suggestions("Müller", &none).contains(r">M\u00fcller<"));
+        assert_eq!(suggestions("4711", &none), "");
     }
 
     #[test]

@@ -149,7 +149,7 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
             .map(|(at, step)| step_row(at, step, end_ms, has_ended)),
     );
     if first_ms.is_some() && matches!(job.state, JobStatus::Waiting | JobStatus::Retrying) {
-        rows.push(idle_row("in the queue again", last_ms..end_ms, true));
+        rows.push(idle_row("since then", last_ms..end_ms, true));
     }
     // The times come from several clocks.
     for row in &mut rows {

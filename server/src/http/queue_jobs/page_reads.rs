@@ -11,7 +11,7 @@ use axum::{
     http::{StatusCode, request::Parts},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use futures_util::{future::try_join_all, stream};
+use futures_util::stream;
 use schemars::JsonSchema;
 use tokio::time::Instant;
 use wiber_api::{
@@ -84,6 +84,9 @@ struct JobPart {
     state: Option<&'static [JobStatus]>,
     /// The position of the first child.
     from: Option<u64>,
+    /// Whether each child comes with its key and the start of its data.
+    #[schemars(with = "Option<bool>")]
+    data: bool,
 }
 
 from_params!(JobPart {
@@ -93,6 +96,7 @@ from_params!(JobPart {
     result: flag(),
     state: one_of(&CHILD_STATES),
     from: number(),
+    data: flag(),
 });
 
 /// A request about one job.
@@ -185,6 +189,13 @@ impl Asked {
         if let (Some(queue), Some(id)) = (&child.queue, &child.id) {
             let handle = self.client.job(queue, id).with_serial(child.serial);
             job = self.outline_of(&handle).await?.unwrap_or_default();
+            if self.part.data && self.role > UserRole::Look {
+                let found = Box::pin(handle.get())
+                    .await
+                    .map_err(queue_error)?
+                    .unwrap_or_default();
+                (job.key, job.text) = (found.key, found.text.map(preview));
+            }
         }
         // The join keeps the end that it has counted, even if the child was retried later.
         if child.state.has_ended() || job.serial.is_none() {
@@ -194,17 +205,19 @@ impl Asked {
         job.error = child
             .error
             .map(|error| cause_line(&error, child.error_kind.as_deref()));
-        job.result = child
-            .result
-            .map(|text| match text.floor_char_boundary(PREVIEW_BYTES) {
-                end if end < text.len() => format!("{}…", &text[..end]),
-                _ => text,
-            });
+        job.result = child.result.map(preview);
         Ok(ListedChild {
             position: child.position,
             queue: child.queue.unwrap_or_default(),
             job: looking::job(self.role, job),
         })
+    }
+}
+
+fn preview(text: String) -> String {
+    match text.floor_char_boundary(PREVIEW_BYTES) {
+        end if end < text.len() => format!("{}…", &text[..end]),
+        _ => text,
     }
 }
 
@@ -308,12 +321,10 @@ async fn children(asked: Asked) -> Result<Json<ListedChildren>, ApiError> {
         found.dedup_by_key(|child| child.position);
     }
     let next = found.get(PAGE_CHILDREN).map(|child| child.position).or(next);
-    let children = try_join_all(
-        found
-            .into_iter()
-            .take(PAGE_CHILDREN)
-            .map(|child| asked.listed(child)),
-    )
-    .await?;
+    // One after the other, because each may have megabytes of data.
+    let mut children = Vec::new();
+    for child in found.into_iter().take(PAGE_CHILDREN) {
+        children.push(Box::pin(asked.listed(child)).await?);
+    }
     Ok(Json(ListedChildren { children, next }))
 }
