@@ -209,7 +209,7 @@ impl Broker {
             .is_some_and(Option::is_some)
     }
 
-    /// Measures the file system with the log.
+    /// Measures the file system that holds the log.
     pub(crate) async fn measure_disk(&self) -> std::io::Result<DiskSize> {
         let (disk, dir) = (self.machine.disk.clone(), self.log_dir.clone());
         crate::platform::runtime::blocking(move || disk.size(&dir)).await?

@@ -43,21 +43,21 @@ pub struct Checkpoint {
     pub format: Option<(u32, ClusterLimits)>,
     /// The policy that the leader last wrote to the log. Before log format 4, this field has its default value.
     pub policy: Policy,
-    /// `None` before log format 5.
+    /// The cluster's limit on the number of ended jobs that it keeps. `None` before log format 5.
     pub max_ended_jobs: Option<u64>,
-    /// See [`super::Chunks::uncleaned`].
+    /// The index of the first log entry that cleaning has not processed yet.
     pub uncleaned: u64,
     pub copied_bytes: u64,
     /// The consumer groups of log formats 1 and 2. Empty from format 3 on.
     pub groups: Groups,
     pub producers: Forgotten,
-    /// Empty before log format 5.
+    /// The revoked connections. Empty before log format 5.
     pub revocations: Revocations,
     pub restores: Restores,
     pub streams: Streams,
     /// The NATS consumers in log format 2. In format 3, the deltas have all consumers.
     pub consumers: Changes<Key, Arc<Consumer>>,
-    /// `None` before log format 3.
+    /// The large deletions that are in progress. `None` before log format 3.
     pub sweeps: Option<Sweeps>,
 }
 

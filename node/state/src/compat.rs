@@ -31,7 +31,7 @@ pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
 }
 
 impl State {
-    /// Returns whether the log may contain forms that the first release cannot read.
+    /// Returns whether the log format is 2 or newer. The first release cannot read such a log.
     pub fn is_format_2(&self) -> bool {
         self.format.at_least(2)
     }
@@ -78,7 +78,7 @@ impl State {
 }
 
 impl Snapshot {
-    /// Returns whether the first release cannot read this snapshot.
+    /// Returns whether the snapshot has log format 2 or newer, which the first release cannot read.
     pub fn is_format_2(&self) -> bool {
         self.log_format() >= 2
     }

@@ -46,8 +46,8 @@ impl State {
             .min()
     }
 
-    /// Checks whether the leader must write the cluster time to the log, and if so returns a stream whose expiry
-    /// depends on it. `time_us` is the cluster time at the replicated clock `clock_ms`.
+    /// Returns `Some` if the leader must write the cluster time to the log. The value names one stream whose messages
+    /// expire by cluster time. `time_us` is the cluster time when the replicated clock shows `clock_ms`.
     pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
         self.topics
             .any_aging()

@@ -64,7 +64,7 @@ struct Facts {
     deleted_ms: Option<u64>,
     done_ms: Option<u64>,
     result_ms: Option<u64>,
-    /// The last log entry with a record. `None` for a deleted topic.
+    /// The index of the last log entry that wrote to the topic. `None` for a deleted or hidden topic.
     written: Option<Reverse<u64>>,
 }
 
@@ -73,8 +73,8 @@ struct Summary {
     totals: Totals,
     /// The topics whose records expire, by the time of the next expiry.
     due: BTreeSet<(u64, Arc<str>)>,
-    /// Like `due`, for topics that age by cluster time. Each time is the replicated clock plus the cluster's total
-    /// downtime.
+    /// The topics whose records expire by cluster time, sorted by their next expiry. Unlike in `due`, each time is the
+    /// replicated clock plus the cluster's total downtime.
     aged: BTreeSet<(u64, Arc<str>)>,
     /// The topics that keep done records, sorted by when their next done record is due for deletion.
     done: BTreeSet<(u64, Arc<str>)>,
@@ -97,12 +97,12 @@ pub struct Topics {
     changed: Vec<Arc<str>>,
     /// Whether topics record why their records are deleted. True from log format 4 on.
     pub(crate) notes_causes: bool,
-    /// The topics from which the current entry has deleted records. Each has the offsets that were deleted from its
-    /// middle.
+    /// The topics from which the current entry has deleted records. Each value lists the deleted offsets in the middle
+    /// of the topic, as opposed to those at its start.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
     /// Like `losses`, for records that were deleted because consumers are done with them.
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
-    /// See [`Self::take_garbage`].
+    /// The discarded tables of purged or deleted topics, until [`Self::take_garbage`] takes them.
     garbage: Vec<Table>,
 }
 
@@ -335,7 +335,7 @@ impl Topics {
         self.get(name).filter(|topic| !topic.bounds().deny_delete)
     }
 
-    /// Goes on with a purge like [`Topic::purge_some`]. Returns whether it is complete.
+    /// Continues a purge of the topic `name` with [`Topic::purge_some`]. Returns whether the purge is complete.
     pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: (&mut Work, u64)) -> bool {
         let mut garbage = Vec::new();
         let is_complete = self.cancel(name, |topic| topic.purge_some(purge, work, &mut garbage));
@@ -389,7 +389,7 @@ impl Topics {
         self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
     }
 
-    /// Returns the topic with the oldest released result, and when that was stored.
+    /// Returns `(time when stored, topic)` for the oldest released result.
     pub(crate) fn oldest_result(&self) -> Option<(u64, &Arc<str>)> {
         self.summary
             .results
@@ -426,8 +426,11 @@ impl Topics {
             .min()
     }
 
-    /// Runs `change` on the topics from the name `first` on, without marking them for saving. Use this only for changes
-    /// that reading a [`super::Delta`] repeats. Stops when `change` returns false, and returns that topic's name.
+    /// Runs `change` on the topics from the name `first` on. Stops when `change` returns false, and returns that
+    /// topic's name.
+    ///
+    /// The topics are not marked for saving. So use this only for a change that is made again when a [`super::Delta`]
+    /// is loaded.
     pub(super) fn edit_from(
         &mut self,
         first: &str,
@@ -494,8 +497,9 @@ impl Topics {
         self.changed.len()
     }
 
-    /// Seals the growing segment. Returns the encoded changes and the rows of the segment's table `runs`. `rounded_ms`
-    /// is the argument for [`Topic::round_age`] in log format 1.
+    /// Seals the growing index segment. Returns
+    /// `(encoded changes of the topics, rows for the segment's table of runs)`. In log format 1, `rounded_ms` is the
+    /// current replicated clock, for [`Topic::round_age`]. Otherwise it is `None`.
     pub(super) fn seal(&mut self, since: Since, rounded_ms: Option<u64>) -> (Bytes, Vec<(u32, u64)>) {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();

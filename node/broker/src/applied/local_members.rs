@@ -18,7 +18,7 @@ use wiber_state::Key;
 /// record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
 const MAX_POSTED: usize = 65_536;
 
-/// What the tasks of one member share.
+/// The flags and counters of one group member, shared by the async tasks that serve the member.
 #[derive(Debug, Default)]
 pub(crate) struct LocalMember {
     pub wake: Notify,
@@ -94,7 +94,8 @@ impl LocalMembers {
         self.has_posts.notify_one();
     }
 
-    /// Waits for changes, and returns up to `most`. They stay queued until [`Self::committed`].
+    /// Waits until a change is queued, and returns at most `most` changes. The changes stay queued until the caller
+    /// calls [`Self::committed`].
     pub(crate) async fn next_posts(&self, most: usize) -> Vec<(Key, WorkAction)> {
         while !self.has_posts() {
             self.has_posts.notified().await;
@@ -127,7 +128,7 @@ impl LocalMembers {
             let posted = self.posted.lock();
             *self.settled.borrow() + posted.len()
         };
-        // The wait cannot fail, because `self` has the sender.
+        // The wait cannot fail, because `self` keeps the channel's sender alive.
         drop(self.settled.subscribe().wait_for(|settled| *settled >= end).await);
     }
 }

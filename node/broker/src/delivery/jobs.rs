@@ -100,8 +100,8 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // If the job has ended meanwhile, the group no longer knows whether it has steps. Claim that it has, so
-                // that the worker asks for the steps and is refused.
+                // If the job has ended meanwhile, the group no longer knows whether the job has steps. Set `has_steps`
+                // in that case, so that the worker asks for the steps and is refused.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)
@@ -159,12 +159,13 @@ impl JobReader {
 }
 
 impl Replica {
-    /// Returns whether [`Self::put_off`] lets the later jobs go first. In older log formats, the job is due again at once.
+    /// Returns whether [`Self::put_off`] can delay a job, so that later jobs go first. Before log format 4, the job is
+    /// instead due again at once.
     pub(crate) fn can_put_off(&self) -> bool {
         self.log_format.current() >= 4
     }
 
-    /// Gives back a job that this node cannot read. It loses no attempt.
+    /// Returns a job to its group because this node cannot read the record. The delivery does not count as an attempt.
     pub(crate) fn put_off(&self, key: &Key, receipt: Receipt) {
         let verdict = if self.can_put_off() {
             Verdict::Defer {

@@ -36,7 +36,7 @@ impl Replica {
         Ok(read.into_iter().map(|(found, _)| found).collect())
     }
 
-    /// Like [`Self::next_letters`], with the records.
+    /// Like [`Self::next_letters`], but also returns the record of each letter.
     pub(super) async fn read_letters(
         &self,
         key: &Key,
@@ -93,7 +93,7 @@ impl Replica {
         Ok(found.collect())
     }
 
-    /// Returns the first parked records whose dead letters are deleted.
+    /// Returns up to `STEP_LETTERS` dead letters that are deleted, but whose keys are still parked.
     pub(crate) fn parked_without_letter(&self, key: &Key) -> Vec<Letter> {
         let state = self.state.read();
         let dead = state.topics.get(&key.dead_topic());

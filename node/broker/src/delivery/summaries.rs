@@ -30,7 +30,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The pause is this many times as long as the last summary took, clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 50;
-/// The status and the metrics have at most this many consumers, those with the largest lag.
+/// Maximum number of consumers in the status and the metrics. The consumers with the largest lag are chosen.
 const MAX_IN_STATUS: usize = 2_000;
 /// Maximum number of consumers that are visited under one lock of the state.
 const STEP: usize = 512;
@@ -39,7 +39,7 @@ const COUNTED_IN_LISTING: usize = 16;
 /// Maximum number of cancelled jobs that a report names. Without that list, they would look done or undelivered.
 const MAX_CANCELLED_IN_REPORT: usize = 1_000;
 
-/// Returns whether describing a consumer needs no search.
+/// Returns whether the consumer's lag can be computed without searching its topic.
 fn is_quick(consumer: &Consumer) -> bool {
     consumer.kind == Kind::Group && consumer.definition.filters.is_empty()
 }
@@ -143,7 +143,8 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
     }
 }
 
-/// The consumers that were visited under one lock. A consumer has a line here only if it is quick to describe.
+/// The consumers that were visited while the state was locked once. The `GroupLine` is `None` unless `is_quick` is true
+/// for the consumer.
 type Step = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {

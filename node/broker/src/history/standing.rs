@@ -9,11 +9,11 @@ use super::{Agreement, Comparison};
 /// This node's place in a conflict between the members' committed logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// No voter has another history.
+    /// No voter's committed log is known to differ from this node's.
     Undisputed,
-    /// Some voters have another history, but a majority has this node's.
+    /// Some voters have a different committed log, but a majority agrees with this node.
     Supported(Conflict),
-    /// So many voters have another history that this node can be in no majority.
+    /// So many voters have a different committed log that the remaining voters cannot form a majority.
     Outvoted(Conflict),
     /// It is not known yet which of the conflicting logs a majority has.
     Undecided(Conflict),
@@ -23,7 +23,7 @@ pub(crate) enum Standing {
 pub(crate) struct Conflict {
     /// The first entry that differs.
     pub(crate) from: u64,
-    /// The voters with another history.
+    /// The voters whose committed log differs from this node's.
     pub(crate) others: BTreeSet<RaftId>,
 }
 

@@ -53,7 +53,7 @@ impl Trouble {
         Self::Paused,
     ];
 
-    /// Returns the value of the metrics' label.
+    /// Returns the trouble's name, as used in metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::DeadLetters => "dead_letters",
@@ -83,9 +83,11 @@ pub(crate) type Losses = BTreeMap<(String, String), u64>;
 #[derive(Debug, Default)]
 pub struct Findings {
     pub troubles: Vec<Troubled>,
-    /// The progress of each group that has jobs, harms or recent attempts, by topic and group. `None` before the first round.
+    /// The progress of the groups, keyed by `(topic, group)`. A group is included if it has jobs, recent attempts or a
+    /// `Harm`, such as a hung job. `None` before the first round.
     progress: Option<BTreeMap<(String, String), Progress>>,
-    /// Up to [`MAX_REPORTED_GROUPS`] groups of `progress`: first those with the worst harms, then the busiest.
+    /// Up to [`MAX_REPORTED_GROUPS`] groups from `progress`. The groups with the most severe `Harm` come first, and
+    /// then the busiest groups.
     pub busiest: Vec<GroupSummary>,
     /// Whether the findings can change without a new log entry, because some group has open jobs or recent attempts.
     pub(crate) is_moving: bool,
@@ -125,8 +127,8 @@ struct Seen {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
-    /// The number of successful attempts, if the queue has sleeping jobs. It shows progress there, because the oldest
-    /// open record may sleep for days.
+    /// The number of successful attempts, if the queue has sleeping jobs. Such a queue's progress is measured by this
+    /// count, because its oldest open job may sleep for days.
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
@@ -155,7 +157,7 @@ impl Watch {
         }
     }
 
-    /// See [`Pace::wants_times`].
+    /// Returns which publish times to read from the log for this group: `[oldest open job, last started job]`.
     pub(crate) fn wants_times(&self, sample: &Sample) -> [bool; 2] {
         let key = (sample.line.topic.clone(), sample.line.group.clone());
         let known = self.seen.as_ref().and_then(|all| all.get(&key));

@@ -60,8 +60,8 @@ impl Lines {
         })
     }
 
-    /// Returns the first lines of a range of `records`, and their number. The range must not be empty. The lines have at
-    /// most `max_bytes` together, unless the first one alone is longer.
+    /// Returns `(text, line count)` for as many leading lines of `range` as fit into `max_bytes`. Always returns at
+    /// least one line, so `range` must not be empty.
     pub(super) fn text(&self, range: Range<usize>, max_bytes: usize) -> (&[u8], usize) {
         let start = self.records[..range.start].last().map_or(0, |before| before.end);
         let records = &self.records[range];
@@ -96,7 +96,7 @@ pub struct Renderer {
 
 #[derive(Debug, Default)]
 struct CachedLines {
-    /// The lines by log index and form, and then by topic or pattern.
+    /// The cached lines. The outer key is `(log index, wire format number)`. The inner key is the topic or pattern.
     lines: BTreeMap<(u64, usize), BTreeMap<String, Arc<Lines>>>,
     count: usize,
     bytes: usize,

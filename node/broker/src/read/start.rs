@@ -31,7 +31,7 @@ pub enum StartError {
 /// Where a subscription to new records starts.
 struct FirstNew {
     offset: u64,
-    /// Whether this node lacks committed entries, whose records would count as new.
+    /// Whether this node has not yet applied all committed entries. Their records would be mistaken for new ones.
     is_behind: bool,
 }
 
@@ -83,7 +83,7 @@ impl Replica {
         from: Option<u64>,
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
-        // The table must contain the records that a subscription to new records would leave out, so wait for them, too.
+        // Wait for the committed records, as a subscription to new records does. They must be part of the table.
         self.await_caught_up().await;
         self.first_offset(topic, SubscribeStart::New, own).await?;
         let table = TableRest::select(self, topic, keys.as_ref(), from).await?;
@@ -110,8 +110,8 @@ impl Replica {
         }
     }
 
-    /// Waits a moment for the committed entries, and returns whether this node still lacks some. Returns false if no node
-    /// tells it what is committed.
+    /// Waits briefly for this node to apply the committed entries, and returns true if it is still behind. Returns
+    /// false if the commit position cannot be determined.
     async fn is_behind(&self) -> bool {
         self.await_caught_up().await;
         match self.start_index().await {
@@ -120,7 +120,7 @@ impl Replica {
         }
     }
 
-    /// Waits a moment for a log entry, and returns whether this node has still not applied it.
+    /// Waits up to `CATCH_UP_TIMEOUT` for this node to apply the entry `index`. Returns true on a timeout.
     async fn lacks(&self, index: u64) -> bool {
         timeout(CATCH_UP_TIMEOUT, self.await_applied(index))
             .await

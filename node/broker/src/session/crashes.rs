@@ -49,7 +49,7 @@ impl Session {
         Ok(found.into_iter().flatten().find_map(|dead| described(dead, &key)))
     }
 
-    /// Confirms that the application has been told of a claimed job.
+    /// Confirms that the worker has reported a crashed job to its application. `ticket` comes from `claim_crash`.
     pub async fn crash_reported(&self, queue: &str, ticket: u64) -> Result<(), GroupRefusal> {
         let key = Key::queue(queue);
         self.replica_for(&key, false).await?;

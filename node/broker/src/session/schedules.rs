@@ -104,8 +104,8 @@ impl Session {
         }
     }
 
-    /// Commits a change or a run of a schedule. Turns the refusals that are common to both into errors, and returns any other
-    /// outcome.
+    /// Commits a record that changes or runs a schedule. General refusals, such as a full disk or an unknown queue,
+    /// become errors. Any other outcome is returned for the caller to interpret.
     async fn commit_for_schedule(&self, record: Record) -> Result<PublishOutcome, ScheduleError> {
         let topic = record.topic.clone();
         let outcomes = match self.commit(vec![record], Route::Known).await {

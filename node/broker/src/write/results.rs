@@ -69,7 +69,8 @@ fn shorten_error(note: &mut Record) {
         .retain(|(name, kind)| name.len() + kind.len() + note.body.len() <= SMALL_BYTES);
 }
 
-/// Returns whether the disk would still be full with this result after `queue` is worked off and cleaning is done.
+/// Returns whether storing `result` would leave the disk full, even after all jobs of `queue` are done and cleaning has
+/// freed their space.
 fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &Record) -> bool {
     let (bytes_of, bytes) = (
         |topic| state.topics.get(topic).map_or(0, Topic::bytes),
@@ -84,7 +85,7 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
     staying + staying / 50 + space.smallest_step() + 2 * space.least_gain() > space.capacity_bytes()
 }
 
-/// The leader's decisions about large results, while disks are full or have just been.
+/// The timers with which the leader handles large results on a full disk: when to drop them, and when to warn.
 #[derive(Default)]
 pub(super) struct Results {
     /// While results do not fit into the reserve: `(time of the first refusal, time of the latest)`.
@@ -93,8 +94,8 @@ pub(super) struct Results {
 }
 
 impl Results {
-    /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` of the reserve
-    /// are already given to other records.
+    /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` is the disk
+    /// space that the earlier records of the same batch will take.
     pub(super) fn fit(&mut self, state: &State, space: &DiskSpace, records: &mut [Record], ahead_bytes: u64) {
         let (mut needed_bytes, mut acknowledged) = (ahead_bytes, None);
         for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {

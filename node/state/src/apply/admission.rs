@@ -25,8 +25,8 @@ use crate::{
 pub(super) struct Claims<'a> {
     /// Whether an atomic batch is being checked, rather than a single record.
     pub(super) is_batch: bool,
-    /// Whether the record is a job's result for `results.<queue>`. It counts towards the limit of ended jobs, not of
-    /// tracked records.
+    /// Whether the record is a job's result for `results.<queue>`. A result counts towards the limit of ended jobs
+    /// instead of the limit of tracked records.
     is_result: bool,
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
@@ -39,8 +39,8 @@ pub(super) struct Claims<'a> {
     pub(super) finished: Option<(&'a str, u64)>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
-    /// The `(topic, key)` pairs that the batch has used in topics with `keep_per_key`. Only the first record of a pair
-    /// is credited with displacing an older record.
+    /// The `(topic, key)` pairs that the batch has used in topics with `keep_per_key`. A new record can free room by
+    /// replacing an older record of its key. That room is counted only once for each pair.
     keys: BTreeSet<(&'a str, &'a str)>,
     /// The number of messages that each subject will have. Used only if the stream refuses messages for a full subject.
     pub(super) subjects: BTreeMap<&'a str, u64>,
@@ -162,8 +162,10 @@ impl State {
         }
     }
 
-    /// Returns the outcome for a record whose id is already known. Compares the record with and then without its trace
-    /// headers, because messages from before log format 4 are remembered with these headers.
+    /// Returns the outcome for a record whose id is already known, or `None` for a new id.
+    ///
+    /// The record is first compared with its trace headers included, because messages from before log format 4 are
+    /// remembered that way. On a conflict, it is compared again in the form that `to_repeat` returns.
     pub(super) fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_repetition(record, topic)? {
             PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
@@ -193,7 +195,8 @@ impl State {
             .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
-    /// Returns the value of [`crate::Row::is_light`] for `record`.
+    /// Returns whether `record` gets [`crate::Row::is_light`]. Light records with the same key count only once towards
+    /// the limit of tracked records.
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
         let is_subject =

@@ -13,7 +13,8 @@ use wiber_protocol::{
 
 use crate::{Command, Key, State, ids::content};
 
-/// The dedup window stores the messages of finishes under this scope, apart from ordinary message ids.
+/// The dedup window's scope for the messages of finishes. A separate scope keeps their ids from colliding with ordinary
+/// message ids.
 const FINISHES: u64 = u64::MAX - 1;
 
 /// An atomic batch that begins with an acknowledgement.
@@ -68,7 +69,8 @@ impl<'a> Finish<'a> {
 }
 
 impl State {
-    /// Returns the outcomes of a finish that must have no effect, or `None` to carry it out.
+    /// Checks whether a finish may be applied, and returns `None` if so. For a refused or repeated finish, returns the
+    /// outcome of each of its records.
     pub(super) fn finish_refusal(&mut self, finish: &Finish<'_>) -> Option<Vec<PublishOutcome>> {
         let count = finish.messages.len();
         let refused = || vec![PublishOutcome::BatchRefused; count];

@@ -78,7 +78,7 @@ impl Directory {
         Ok(records)
     }
 
-    /// See [`Skimmed::detach`].
+    /// Copies the batch, so that it keeps no larger buffer alive. Returns the directory's size in memory, in bytes.
     pub fn detach(&mut self) -> usize {
         const NODE_BYTES: usize = 64;
         let places = self.topics.values();

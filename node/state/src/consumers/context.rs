@@ -52,7 +52,8 @@ impl<'a> Source<'a> {
         self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
     }
 
-    /// Returns whether a job counts as lost or as purged, given that its record and any copy are deleted.
+    /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
+    /// letter, if it had one. That letter must be deleted too.
     pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
         let state = match copy {
             Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),

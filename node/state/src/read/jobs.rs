@@ -38,7 +38,7 @@ pub struct JobView {
     pub record: JobRecord,
     pub data: Option<JobData>,
     pub result: StoredResult,
-    /// The offset of the note with the error of each attempt in `record`.
+    /// One item for each attempt in `record`: the offset of the note that stores the attempt's error.
     pub errors: Vec<Option<u64>>,
     /// The offset of the job's dead letter, if no error is stored as a note. The letter may contain the tail of the
     /// last error text.
@@ -61,13 +61,13 @@ pub struct JobView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobData {
     Stored(u64),
-    /// Only the dead letter at this offset is left.
+    /// The job's own record is deleted. A copy is at this offset of the dead-letter topic.
     Letter(u64),
     Delayed(Origin),
 }
 
 impl State {
-    /// Returns how much of [`Self::max_ended_jobs`] is in use.
+    /// Returns the number of ended jobs and released results, which [`Self::max_ended_jobs`] limits.
     pub fn ended_jobs(&self) -> u64 {
         self.jobs.cards.finished() + self.topics.totals().results
     }
@@ -78,8 +78,8 @@ impl State {
         (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
     }
 
-    /// Returns the first offset of the queue's register, if jobs from before the register may remain. Those older jobs
-    /// cannot be found by id.
+    /// Returns the offset from which the queue's jobs have cards, or `None` if no older job remains. The state cannot
+    /// find the older jobs by id.
     pub fn end_of_older_jobs(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.number_of(queue)?);
         self.older_job_below(register, u64::MAX)
@@ -89,15 +89,15 @@ impl State {
     /// Finds a job by its id or serial. `now_ms` is the node's estimate of the replicated clock.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // Also search `results.<queue>` by id. The card does not point to a result that is older than the register, or
-        // that was stored separately from the job's finish.
+        // The result may be in `results.<queue>` although no card points to it, so also search that topic by id. This
+        // happens if the result is older than the register, or was not stored by the job's finish.
         let since_ms = match &known {
             Some(view) if view.record.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // If the request has a serial, do not rely on a result that was found by id: it may belong to another job
-            // with that id. Only jobs older than the register are exempt.
+            // The request names a serial that the state does not know. Do not search by id, because that could find the
+            // result of another job with the same id. The exception is a serial from before the register began.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -140,7 +140,8 @@ impl State {
         (job.serial.is_none() || job.id.is_empty() || view.record.id == job.id).then_some(view)
     }
 
-    /// Finds a job by its serial. A job that was delayed is also found by the serial that is computed from its offset.
+    /// Finds a job by its serial. A job that was delayed can be found by two serials: its original one, and the one
+    /// computed from the offset that it got later.
     pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
         let number = self.jobs.number_of(queue)?;
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
@@ -223,8 +224,11 @@ impl State {
             .open_job(&key, &self.topics, offset, now_ms)
     }
 
-    /// Returns the status of a job, and for a pending or waiting job also the group's listing of it. The group and the
-    /// topics take precedence over the card, because cards are updated only gradually after a large deletion.
+    /// Returns `(status, listing)` for a job. The listing comes from the group, and exists only for a pending or
+    /// waiting job.
+    ///
+    /// If the card disagrees with the group or the topics, the card is overruled: after a large deletion, cards are
+    /// updated only gradually.
     pub(crate) fn standing(
         &self,
         number: u64,
@@ -260,7 +264,8 @@ impl State {
                 fate(&register.dead_topic, card.letter.unwrap_or(0))
             }
             Some(state) => state,
-            // The group was moved past the job, or its filter skips it.
+            // The job is stored, but neither open nor ended: the group was moved past it, or the group's filter skips
+            // it. Report it as cancelled.
             None if self.is_stored(&register.queue, offset) => JobState::Cancelled,
             None => fate(&register.queue, offset),
         };
@@ -273,8 +278,8 @@ impl State {
             .is_some_and(|topic| topic.size_of(offset).is_some())
     }
 
-    /// Returns the offset of a job's stored dead letter. Asks the group if the card has no letter, because the job may have
-    /// died before it had a card.
+    /// Returns the offset of a job's dead letter, if the letter is still stored. `of_card` is the letter's offset
+    /// according to the card. If it is `None`, asks the group, because the job may have died before it had a card.
     pub(crate) fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
         let letter = of_card.or_else(|| {
             let group = self.consumers.get(&Key::queue(register.queue.clone()))?;

@@ -150,7 +150,8 @@ fn merge(mut topics: Vec<(&Arc<str>, impl Iterator<Item = Run>)>) -> impl Iterat
     })
 }
 
-/// Collects up to `limit` log entries from `runs`. If more are left, also returns the log index after the last one.
+/// Collects up to `limit` log entries from `runs`. Returns `(entries, log index at which to continue)`. The index is
+/// `None` if `runs` is exhausted.
 fn gather(
     runs: impl Iterator<Item = TopicRun>,
     limit: usize,

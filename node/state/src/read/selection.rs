@@ -50,7 +50,7 @@ pub struct Query<'a> {
 pub struct Selection {
     pub log_start_offset: u64,
     pub high_watermark: u64,
-    /// `None` for an unknown topic.
+    /// The index of the log entry that created the topic. `None` for an unknown topic.
     pub created_index: Option<u64>,
     unread: VecDeque<Stored>,
     /// The offset at which the search ended.
@@ -71,7 +71,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Turns the query into one for the remaining records, after `records` were read.
+    /// Advances the query past a page of `records` records, so that it selects only the remaining records.
     pub fn continue_after(&mut self, records: usize, unread: &Selection) {
         self.limit -= records as u64;
         self.created_index = unread.created_index;
@@ -123,14 +123,16 @@ impl Selection {
         }
     }
 
-    /// Removes the log entries without selected records. The first entry must be that of the first unread record.
+    /// Keeps only the `positions` whose log entries contain selected records. The first position must contain the first
+    /// unread record.
     pub fn narrow(&self, positions: Vec<Position>) -> Vec<Position> {
         let mut needed = Vec::with_capacity(positions.len());
         let mut positions = positions.into_iter().peekable();
         needed.extend(positions.next());
         while let Some(position) = positions.next() {
             let first = position.base_offset;
-            // The end of the last entry is unknown. If the entry is needed after all, the next lookup begins with it.
+            // The last position has no successor to show where its records end, so assume that it has one record. If
+            // this drops a needed entry, the next lookup starts with that entry.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
             if self
@@ -244,7 +246,7 @@ impl Selection {
 
 impl State {
     /// Selects the first records of a query. Returns `None` if the query begins below the topic's start, or if the
-    /// topic's offsets have begun at 1 again.
+    /// topic was recreated since the query's previous read.
     pub fn select(&self, query: &Query<'_>) -> Option<Selection> {
         let (known, empty) = (self.topics.get(query.topic), Topic::new(0));
         let created_index = known.map(|topic| topic.created_index);

@@ -21,7 +21,7 @@ pub enum News {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advisory {
     pub kind: AdvisoryKind,
-    /// No other advisory of the cluster has this number.
+    /// A number that identifies this advisory uniquely within the cluster.
     pub serial: u64,
     pub consumer: Key,
     /// The last delivery of the message.

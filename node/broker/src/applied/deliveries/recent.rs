@@ -1,5 +1,7 @@
-//! Remembers which records were recently granted to consumer tasks on other nodes. A node that cannot apply its own
-//! request asks the leader for these grants, so that it can give the records back unsent.
+//! Remembers which records were recently granted to consumer tasks on other nodes.
+//!
+//! A *result* is the list of grants that one request of a task has produced. A node that cannot apply its own request
+//! asks the leader for the result, so that it can give the records back unsent.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,7 @@ const MAX_AGE_MS: u64 = 120_000;
 pub(super) struct Recent {
     /// Maps a mailbox to the `by_age` key of its newest result. A task waits for one result at a time.
     newest: BTreeMap<u64, u64>,
-    /// The time, the receiver and the grants of each result, oldest first.
+    /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
     by_age: BTreeMap<u64, (u64, u64, Vec<Grant>)>,
     added: u64,
     weight: usize,

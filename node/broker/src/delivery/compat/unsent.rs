@@ -11,7 +11,8 @@ use wiber_state::GroupState;
 
 use super::DeliveredRecord;
 
-/// The delivery number by offset. The coordinator and the connections of its members share it.
+/// Maps the offset of each unsent record to its attempt number. The group's coordinator shares this map with the
+/// members' connections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unsent(Arc<Mutex<BTreeMap<u64, u32>>>);
 
@@ -31,7 +32,7 @@ impl Unsent {
         }
     }
 
-    /// Forgets the records that were acknowledged, or whose group was moved.
+    /// Removes the outdated deliveries: the record was acknowledged, or the group was moved to another offset.
     pub(super) fn keep_current(&self, group: &GroupState) {
         let mut unsent = self.0.lock();
         unsent.retain(|offset, delivery| group.deliveries(*offset) == *delivery);

@@ -72,7 +72,7 @@ pub struct ConsumerConfig {
     pub max_batch: i64,
     pub max_expires: i64,
     pub max_bytes: i64,
-    /// Empty for a pull consumer.
+    /// The subject to which a push consumer delivers. Empty for a pull consumer.
     pub deliver_subject: String,
     pub deliver_group: String,
     pub flow_control: bool,

@@ -34,7 +34,7 @@ pub(super) struct Page {
     pub unread: Selection,
     left_bytes: usize,
     pub records: Vec<Committed>,
-    /// Set for a text search. The records then go to the sieve, and `records` stays empty.
+    /// In a text search, collects the offsets of the matching records. `records` then stays empty.
     pub sieve: Option<Box<Sieve>>,
 }
 
@@ -54,15 +54,15 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    /// Returns whether other readers may want the rest of `source`. This is assumed for a read of few records, if
-    /// `source` is a chunk or a nearby entry is cached.
+    /// Guesses whether other readers will want the other records in `source`. Returns true if at most `FEW_RECORDS` are
+    /// unread, and either `source` is a chunk or a nearby entry is cached.
     pub(super) fn has_neighbours(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
                 || self.outlines.around(&self.topic, &self.unread).is_some())
     }
 
-    /// Looks up the next record. Returns `None` if the topic is gone or was recreated.
+    /// Returns where in the log the next unread record is. Returns `None` if the topic is gone or was recreated.
     pub(super) fn source(&self, state: &State) -> Option<Source> {
         if Some(state.topics.get(&self.topic)?.created_index) != self.unread.created_index {
             return None;
@@ -134,7 +134,8 @@ impl Page {
         })
     }
 
-    /// Adds records from files. Blocks. Fails with `NotFound` if the log was cut there in the meantime.
+    /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if a cut has deleted that part
+    /// of the log in the meantime.
     pub(super) fn add_cold(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
         match source {
             Source::Chunk(place) => {

@@ -27,7 +27,7 @@ pub enum ScheduleError {
     /// No queue has this name.
     #[error("no such queue")]
     NoQueue(String),
-    /// The queue did not take a run that was requested.
+    /// The queue refused the job of a manually requested run.
     #[error("{0}")]
     RunRefused(&'static str),
     #[error("{0}")]

@@ -1,5 +1,7 @@
-//! Pauses, resumes, runs and deletes schedules. Each needs the right to manage the topic. A request that causes runs also
-//! needs the right to publish them.
+//! Pauses, resumes, runs and deletes schedules.
+//!
+//! Each request needs the right to manage the topic. A request that causes runs also needs the right to publish the
+//! schedule's message.
 
 use wiber_protocol::{
     job::Enqueued,

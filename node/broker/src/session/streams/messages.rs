@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
     pub subject: &'a str,
-    /// The subject for replies. Empty without one.
+    /// The subject for replies. Empty if the message has no reply subject.
     pub reply: &'a str,
     /// The length of the block of headers at the start of `body`.
     pub header_bytes: usize,

@@ -42,8 +42,8 @@ impl State {
         Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
     }
 
-    /// Checks that a sleeping job waits for an event that can still happen. Also checks that a card kept for a parent
-    /// links to an existing join.
+    /// Checks that a sleeping job waits for an event that can still happen. If the card is kept for the job's parent,
+    /// also checks that the parent's join exists.
     fn sleeps_rightly(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()

@@ -1,4 +1,5 @@
-//! Finds the consumers of a topic by subject, so that a consumer with other subjects costs no work.
+//! Indexes a topic's consumers by their filters. A lookup for a subject then visits only the consumers whose filters
+//! may match, instead of all consumers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -72,7 +72,7 @@ impl Consumers {
         Some(grants)
     }
 
-    /// Makes the NATS consumers forget a deleted message at once, as log format 2 does.
+    /// Makes the NATS consumers forget a deleted message at once. This is the rule of log format 2.
     pub(crate) fn forget_message(&mut self, stream: &Arc<str>, offset: u64, env: Env<'_>) {
         for key in self.busy(stream).cloned().collect::<Vec<_>>() {
             self.edit(&key, env, |consumer, context| {
@@ -91,8 +91,10 @@ impl Consumers {
         busy.filter(is_behind).map(|key| key.topic.clone()).collect()
     }
 
-    /// Tells the groups of a topic which of their pending records below `end` are deleted. Starts at the group `next` and at
-    /// `offset`. If `work` runs out, sets both to the place to resume and returns false.
+    /// Tells the groups of a topic which of their pending records below `end` are deleted.
+    ///
+    /// `next` and `offset` are the group and the offset at which to start. If the budget `work` runs out, updates them
+    /// for the next call and returns false.
     pub(crate) fn lose_deleted_jobs(
         &mut self,
         name: &Arc<str>,
@@ -133,8 +135,10 @@ impl Consumers {
         true
     }
 
-    /// Cancels the redriven jobs that a purge selects. Starts at the consumer `next` and at [`Purge::next`]. If `work` runs
-    /// out, sets both to the place to resume and returns false.
+    /// Cancels the redriven jobs that a purge selects.
+    ///
+    /// `next` and [`Purge::next`] are the consumer and the offset at which to start. If the budget `work` runs out,
+    /// updates them for the next call and returns false.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -185,10 +189,11 @@ impl Consumers {
         true
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge of the subjects `purged`, also moves
-    /// the consumers past these messages.
+    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` holds the purged
+    /// subjects, and the consumers are also moved past the purged messages.
     ///
-    /// Starts at the consumer `next` and at `offset`. If `work` runs out, sets both to the place to resume and returns false.
+    /// `next` and `offset` are the consumer and the offset at which to start. If the budget `work` runs out, updates
+    /// them for the next call and returns false.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,

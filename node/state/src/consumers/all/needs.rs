@@ -56,8 +56,11 @@ impl Consumers {
         })
     }
 
-    /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match its key. The
-    /// search starts after the consumer `after`, so it is short when consumers answer in the order of their names.
+    /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match the
+    /// record's key.
+    ///
+    /// The search starts with the consumer that follows `after`. If consumers answer in the order of their names, that
+    /// consumer still needs the record, and the search ends at once.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,

@@ -72,8 +72,9 @@ impl Consumers {
         self.edit_and_dispatch(key, env, |group, context| group.wake(offset, context));
     }
 
-    /// Tells the group that a job has stored steps, which the group forgets at a redrive or a seek. If the current
-    /// entry has just given the job to a worker without support for steps, withdraws that delivery.
+    /// Marks a job in its group as having stored steps. The group loses this mark at a redrive or a seek.
+    ///
+    /// If the current entry has just given the job to a worker without support for steps, withdraws that delivery.
     pub(crate) fn recall_steps(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         if self.get(key).is_some_and(|group| !group.has_steps(offset)) {
             self.edit_and_dispatch(key, env, |group, context| {

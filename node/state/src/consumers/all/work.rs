@@ -1,4 +1,5 @@
-//! Applies the requests of workers and operators to single consumers, and dispatches at the end of each entry.
+//! Applies the requests of workers and operators to single consumers. Also *dispatches* at the end of each entry:
+//! delivers waiting jobs and handles expired deadlines.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -201,8 +202,10 @@ impl Consumers {
         }
     }
 
-    /// Extends the deadlines of a member that answers a delivery after its timeout. The redeliveries wait in the member's
-    /// buffer behind the expired deliveries. If they timed out there as well, the member would never catch up.
+    /// Gives a member more time for its other jobs when it answers a delivery that has already timed out.
+    ///
+    /// Such a member is still working through expired deliveries, and the redeliveries wait behind them in its buffer.
+    /// If the redeliveries timed out as well, the member would never catch up.
     fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending().get(&receipt.offset)?.holder;
@@ -280,8 +283,8 @@ impl Consumers {
         self.end_quiet(record, env.topics);
     }
 
-    /// Tells the ledgers that wait for a matching record that `record` matches their filter. Call it before the record
-    /// is stored.
+    /// Moves the cursor of each quiet ledger to `record`, if the record matches the consumer's filter. A ledger is
+    /// *quiet* while it waits for a matching record. Call this before the record is stored.
     fn end_quiet(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {
@@ -297,8 +300,11 @@ impl Consumers {
         }
     }
 
-    /// Delivers jobs and handles deadlines at the end of an entry. Visits the consumers whose wake time has come, and
-    /// the groups of `changed` topics whose members have room. Returns the messages that NATS consumers have given up.
+    /// Delivers jobs and handles deadlines at the end of an entry. Returns the messages that NATS consumers have given
+    /// up.
+    ///
+    /// Visits each consumer whose wake time has come. Also visits each group of a `changed` topic, if the group's
+    /// members can take more jobs.
     pub(crate) fn dispatch<'a>(
         &mut self,
         changed: impl Iterator<Item = &'a Arc<str>>,

@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// One step visits at most this many items of each kind.
+/// Maximum number of offsets that one call of `Found::add` visits. This bounds the work of a listing step.
 const VISITS: usize = 8_192;
 
 /// The jobs that one step has found.
@@ -148,7 +148,7 @@ impl Consumer {
         state: JobStatus,
         end: u64,
     ) -> Option<u64> {
-        /// One call passes over at most this many pending jobs.
+        /// After skipping this many pending jobs, the search returns the next one as a candidate, to bound its work.
         const PASSED: usize = 64;
         let may_be = |job: &Pending| match job.state() {
             _ if job.is_asleep() => state == JobStatus::Sleeping,

@@ -76,12 +76,13 @@ impl Consumer {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether the topic `dead` may have an open letter that a deleted consumer of the same name has left.
+    /// Returns whether the dead-letter topic `dead` may hold an inherited open letter. A letter is *inherited* if it
+    /// comes from a deleted consumer that had the same name.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }
 
-    /// Returns the offsets of the dead letters that redriven jobs still need as copies of their records.
+    /// Returns the offsets of the dead letters that are still needed, because they hold the data of redriven jobs.
     pub(crate) fn letters_in_use(&self) -> BTreeSet<u64> {
         let all = self.pending().iter().take(if self.pending().has_redriven() {
             usize::MAX

@@ -13,7 +13,7 @@ pub const HISTOGRAM_BOUNDS_MS: [u64; 12] = [
     10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000, 100_000, 300_000, 1_000_000, 3_600_000,
 ];
 
-/// The sums since a row began.
+/// The cumulative totals of one job name, since its figures were first recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameTotals {
     pub all: Bucket,

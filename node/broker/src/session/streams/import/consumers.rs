@@ -67,8 +67,8 @@ impl Import<'_> {
         Ok(remarks)
     }
 
-    /// Lists the delivered messages above the acknowledgement floor as unacknowledged. Stops one past the limit, so that the
-    /// caller can detect an overflow.
+    /// Adds every delivered message above the acknowledgement floor to `position.unacknowledged`. Stops when the list
+    /// exceeds `MAX_UNACKNOWLEDGED`, so that the caller can detect the overflow.
     async fn reopen(&self, filters: &[Pattern], position: &mut Position) {
         let Stream { replica, name, .. } = self.stream;
         let (selector, mut next) = (

@@ -14,8 +14,8 @@ use crate::{
 /// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
 /// are equally likely to be sampled.
 const TIMED: usize = 4;
-/// Maximum number of recent attempts that a consumer with lanes remembers. It also gets at most an equal share of
-/// [`ALL_RUNS`].
+/// Maximum number of recent attempts that a consumer with lanes remembers. With many consumers the limit is lower,
+/// because they share [`ALL_RUNS`] equally.
 const MOST_RUNS: usize = 256;
 const ALL_RUNS: usize = 16_384;
 
@@ -40,7 +40,7 @@ struct Run {
     delivery: u64,
     lane: Arc<str>,
     start_ms: u64,
-    /// The time of the end, and whether the attempt has failed.
+    /// `(end time, whether the attempt failed)`, once the attempt has ended.
     end: Option<(u64, bool)>,
 }
 
@@ -115,7 +115,8 @@ impl Meter {
                 return;
             }
             Step::Nacked | Step::Rejected | Step::TimedOut => true,
-            // The cluster may have removed the member, which is not a failure. `count_crash` counts the real crashes.
+            // `MemberLeft` does not count as a failure here, because the cluster itself may have removed the member.
+            // `count_crash` counts the real crashes.
             Step::MemberLeft | Step::Acknowledged | Step::Deferred | Step::Unsent => false,
             _ => return,
         };
