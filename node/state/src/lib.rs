@@ -138,7 +138,8 @@ impl Change {
 pub struct Applied {
     /// The outcome of each record of the batch, in order. Empty for entries without records.
     pub outcomes: Vec<PublishOutcome>,
-    /// The topics that were changed by a request, lost expired records, or have a consumer that may have more to deliver.
+    /// The topics to check again after this entry. A topic is listed if a request changed it, if records in it expired,
+    /// or if one of its consumers may have more to deliver.
     pub trimmed: Vec<Arc<str>>,
     /// The messages that consumers of streams have chosen to deliver.
     pub deliveries: Vec<Delivery>,
@@ -272,8 +273,9 @@ impl State {
             self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // Schedule a review of the consumers of each topic that has lost records. Unlike the list of losses, a
-            // scheduled review is saved in checkpoints, and so survives a restart.
+            // For each topic with newly deleted records, schedule a *review*, which later updates the topic's
+            // consumers. Checkpoints save scheduled reviews but not the list of losses, so only the review survives a
+            // restart.
             for (name, offsets) in self.topics.take_losses() {
                 self.follow_deleted_jobs(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -316,8 +318,8 @@ impl State {
         self.schedules.check()?;
         self.sweeps.check()?;
         self.check_restores()?;
-        // A state from a snapshot has `cut` set before it has applied the entry that decided the cut. Until then, do
-        // not compare the chunks with the cut.
+        // Compare the chunks with the cut only once the entry that decided the cut is applied. A state loaded from a
+        // snapshot has `cut` set earlier than that.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())

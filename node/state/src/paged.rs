@@ -18,7 +18,7 @@ fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 64 }
 }
 
-/// A key, or a borrowed form of it.
+/// A value by which a map with keys of type `K` can be searched: a `K`, or a borrowed form of `K`.
 pub(crate) trait Sought<K> {
     /// Compares the map's key `own` with the sought key `self`. `Less` means that `own` sorts first.
     fn seen_from(&self, own: &K) -> Ordering;
@@ -270,7 +270,7 @@ impl<K> Default for PagedSet<K> {
 }
 
 impl<T: Ord + Copy, N: Ord + Copy> PagedSet<(T, N)> {
-    /// Like [`crate::sorted::reindex`].
+    /// Replaces `(old, name)` with `(new, name)`. `None` means that there is nothing to remove, or nothing to insert.
     #[inline]
     pub(crate) fn reindex(&mut self, name: N, old: Option<T>, new: Option<T>) {
         if old != new {

@@ -30,8 +30,8 @@ pub(crate) struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether every node traces every step of the records.
     pub is_followed: bool,
-    /// Whether the commit timeout starts only after the records have found a leader and a place in its queue. This is for
-    /// publishers that may expect no answer, and so would not notice a timeout.
+    /// If true, the commit timeout starts only once the records are queued for a leader. This is for publishers that do
+    /// not always ask for a reply, and so would not notice a timeout.
     pub is_patient: bool,
 }
 
@@ -40,10 +40,11 @@ pub(crate) struct Write {
 pub(crate) enum Route {
     /// The leader that this node knows now, without waiting. This is for clients that try another node after a refusal.
     Known,
-    /// A leader that has a majority, and that this node both hears and reaches. The records wait for such a leader until this
-    /// time.
+    /// A leader that has a majority, and whose link with this node works in both directions. The value is the deadline
+    /// for finding such a leader.
     Working(Instant),
-    /// Like `Working`, but the leader may be silent: a node that receives nothing from the leader may still reach it.
+    /// Like `Working`, but this node need not hear from the leader. A link can fail in one direction only, so the
+    /// records may still arrive.
     Reachable(Instant),
 }
 
@@ -60,9 +61,9 @@ struct Deletions {
     replica: Arc<Replica>,
     /// `(index in the submission, topic)` for each change of a topic or stream.
     changes: Vec<(usize, Arc<str>)>,
-    /// The stream of each rollup.
+    /// The stream name of each submitted *rollup*: a NATS message that deletes earlier messages.
     rollups: Vec<Arc<str>>,
-    /// The group and the offset of each rejected record.
+    /// `(group, offset)` of each job that the submitted records reject.
     rejected: Vec<(Key, u64)>,
 }
 

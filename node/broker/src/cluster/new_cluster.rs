@@ -82,8 +82,8 @@ pub fn force(
         .cloned()
         .collect();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
-    // If the option was merely left over from an earlier start, only warn. The node must start, so that the others can
-    // repair it.
+    // If `--force-new-cluster` is only left over from an earlier start, log an error here as a warning and continue.
+    // The node must start, so that the other nodes can repair its log.
     let is_cut = match give_up_damage(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");
@@ -206,8 +206,8 @@ fn answering_members(
     own: &NodeSpec,
     config: &ClusterConfig,
 ) -> anyhow::Result<Answering> {
-    // If this node has a new address, it may belong to a copy of the cluster. It must then not mistake the nodes at the
-    // stored addresses for its peers.
+    // A changed address can mean that this node runs in a copy of the cluster. The stored addresses then lead to the
+    // original cluster, whose nodes must not count as peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member(own));
     let others = membership
         .members

@@ -23,7 +23,8 @@ use crate::{
 /// The interval at which the node logs the offsets of all clocks.
 const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
-/// `(this node's voter sets, each other member with its voter sets)`.
+/// Says in which voter sets each node votes: `(this node's sets, [(other member, its sets)])`. During a membership
+/// change there are two sets, the old voters and the new voters.
 pub(crate) type Voters = (Votes, Vec<(Member, Votes)>);
 
 /// The parts of the node that the time task uses.

@@ -73,7 +73,7 @@ pub(super) enum MovingDay {
 }
 
 impl MovingDay {
-    /// Parses an item of the field at the position `at`.
+    /// Parses a list item such as `L`, `15W` or `fri#2`. `at` is the index of the item's field in `FIELDS`.
     pub(super) fn parse(item: &str, at: usize) -> Option<Self> {
         let item = item.to_ascii_uppercase();
         let number = |text: &str, range: RangeInclusive<u32>| text.parse().ok().filter(|n| range.contains(n));

@@ -1,9 +1,9 @@
 //! Lets clients wait until a job ends. A *wait* exists only in this node's memory, and costs no commit. It sleeps until
 //! an applied log entry wakes it.
 //!
-//! A node may be behind the leader. If a job with a known serial is done, that is final, so the node answers at once. Any
-//! other answer could be outdated: the job may have been stored or retried since, or its id reused. In these cases, the node
-//! first confirms that it is current.
+//! This node may lag behind the leader, so its view of a job may be outdated: the job may have been stored or retried
+//! since, or its id reused. So before it answers, the node *confirms* that it has caught up with the leader. The
+//! exception is a done job whose serial is known: that result is final, so the node answers at once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,8 +30,8 @@ use crate::{
 
 /// If a node has waits and applies no entry for this long, it checks that it can still reach the leader.
 const QUIET: Duration = Duration::from_secs(1);
-/// The waits fail if the node cannot confirm within this time that it is current. The time is long enough for an
-/// election.
+/// How long this node tries to confirm that it has caught up with the leader, before the waits fail. This is long
+/// enough for an election.
 const PATIENCE: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// One step checks at most `STEP_WAITS` waits, and stops early once their results reach `STEP_BYTES`.
@@ -57,7 +57,8 @@ pub(crate) struct Wait {
     owner: Option<String>,
     /// Whether this node has confirmed, after the wait began, that it has caught up with the leader.
     is_confirmed: bool,
-    /// The id of the queue's group when the job was seen unfinished. If the id changes, the queue was deleted.
+    /// The id that the queue's group had when this wait found the job unfinished. A different id later means that the
+    /// queue was deleted.
     group: Option<u64>,
     /// The id of the queue's group when `confirm_waits` searched for the job. If the id changes, the search must be
     /// repeated.
@@ -65,7 +66,7 @@ pub(crate) struct Wait {
     signal: Option<Signal>,
 }
 
-/// What a look at the state has found for a wait.
+/// The result of checking one wait against this node's state.
 enum Finding {
     /// The wait is over. Holds the ended job, or `None` if the job is unknown.
     End(Option<Box<JobView>>),
@@ -129,7 +130,7 @@ pub(crate) struct Waits {
     replica: Arc<Replica>,
     listener: Listener,
     all: Mutex<BTreeMap<u64, Wait>>,
-    /// The tags of the waits that need a confirmation.
+    /// The tags of the waits that cannot be answered until this node confirms that it has caught up with the leader.
     unconfirmed: Mutex<BTreeSet<u64>>,
     has_unconfirmed: Notify,
 }
@@ -168,8 +169,8 @@ impl Waits {
         self.listener.woken().await;
     }
 
-    /// Confirms that this node is current whenever a wait needs that. Must run concurrently with [`Self::take_ended`].
-    /// Returns only on failure.
+    /// Confirms that this node has caught up with the leader, each time that a wait asks for confirmation. Must run
+    /// concurrently with [`Self::take_ended`]. Returns only on failure.
     pub(crate) async fn keep_confirming(&self) -> Result<Infallible, WaitError> {
         loop {
             let applied = self.replica.applied_index();
@@ -177,7 +178,7 @@ impl Waits {
                 Box::pin(self.confirm_waits()).await?;
                 continue;
             }
-            // Skip the check if any connection of this node has made one recently.
+            // Do not ask the leader if another check on this node, from any connection, succeeded within `QUIET`.
             let is_recent = self
                 .replica
                 .waits_confirmed_at

@@ -54,7 +54,7 @@ struct Inner {
     next_rpc_id: AtomicU64,
     rpcs_left_out: AtomicU64,
     permits: Permits,
-    /// The indexes of the newest followed entries, in rising order.
+    /// The log indexes of the newest *followed* entries, in ascending order. Every step of these entries is traced.
     followed: Mutex<VecDeque<u64>>,
     /// When the last append or heartbeat arrived, by the monotonic clock. `u64::MAX` before the first one.
     leader_heard_us: AtomicU64,

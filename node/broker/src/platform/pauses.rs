@@ -13,7 +13,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// No request and no log entry should keep a thread for longer.
+/// The threshold for a *long* pause. Handling a request or applying a log entry should never block a thread longer.
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
 /// [`share_thread`] yields when a task has run for this long. Shorter pauses are not recorded.
 const TURN: Duration = Duration::from_micros(500);
@@ -24,11 +24,12 @@ static PAUSES: LazyLock<(Instant, Mutex<Pauses>)> =
     LazyLock::new(|| (Instant::now(), Mutex::new(Pauses::new())));
 
 thread_local! {
-    /// When the running task got this thread. `None` in a simulation, whose runs must not depend on real time.
+    /// When this thread began to poll the running task. `None` in a simulation, which must not depend on real time.
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Runs one step of the task that was spawned at `origin`.
+/// Runs `step`, which polls a task once, and records its duration if that exceeds `TURN`. `origin` is the source
+/// location that spawned the task.
 pub(super) fn measure<T>(origin: &'static Location<'static>, step: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     BEGAN.set(Some(began));

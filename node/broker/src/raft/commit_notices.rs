@@ -36,7 +36,7 @@ impl CommitNotices {
         }
     }
 
-    /// Notes a new notice. Returns until when it may wait, or `None` if it must be sent now.
+    /// Registers a new notice. Returns the deadline for sending it, or `None` if it must be sent now.
     pub(super) fn notice(&mut self, now: Instant) -> Option<Instant> {
         let until = *self.first_at.get_or_insert(now) + MAX_WAIT;
         (self.streak >= self.needed_streak).then_some(until)
@@ -51,7 +51,8 @@ impl CommitNotices {
         }
     }
 
-    /// Notes that no append came in time.
+    /// Resets the streak, because no append followed a notice in time. If delaying saved only a few notices, doubles
+    /// the streak that is needed before notices are delayed again.
     pub(super) fn end_streak(&mut self) {
         if let Some(replaced) = std::mem::take(&mut self.streak).checked_sub(self.needed_streak) {
             self.needed_streak = if replaced < SHORTEST_STREAK {

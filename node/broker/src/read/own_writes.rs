@@ -9,8 +9,8 @@ use wiber_protocol::rpc::PublishOutcome;
 
 use crate::replica::{Replica, leader::Leader};
 
-/// Maximum number of topics for which a connection remembers its newest message. At the limit, the oldest topic moves to
-/// `of_other_topics`, for which every read waits.
+/// Maximum number of topics for which a connection remembers its newest message. At the limit, the oldest entry is
+/// evicted, and its Lamport time is merged into `of_other_topics`.
 const MAX_TOPICS: usize = 64;
 
 /// The writes of one connection that this node has forwarded to the leader.
@@ -21,7 +21,7 @@ pub struct OwnWrites(Mutex<Writes>);
 struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
-    /// The Lamport time of the newest message among the topics that were dropped from `messages`.
+    /// The highest Lamport time that was evicted from `messages`. Reads of any topic wait until it is applied.
     of_other_topics: Option<u64>,
     needs_read_index: bool,
 }
@@ -67,7 +67,8 @@ impl OwnWrites {
         }
     }
 
-    /// Waits until this node has applied the writes whose place in the log is unknown.
+    /// Waits for the read index if this connection has made a write whose result had no log position. The next read
+    /// then sees that write.
     pub(crate) async fn await_changes(&self, replica: &Replica) {
         if std::mem::take(&mut self.0.lock().needs_read_index) {
             // Ignore a failure, because local reads must also work without a leader.
@@ -75,7 +76,8 @@ impl OwnWrites {
         }
     }
 
-    /// Waits until this node has applied the messages to the requested topics.
+    /// Waits until this node has applied the connection's own messages in the topics that `is_requested` selects. Gives
+    /// up silently after a timeout.
     pub(crate) async fn await_messages(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
         let newest = {
             let writes = self.0.lock();

@@ -43,7 +43,7 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-/// Counts a backup in [`Replica::backups`] until it is dropped.
+/// A guard for one running backup. [`Replica::backups`] counts the backup until the guard is dropped.
 struct Running(Arc<Replica>);
 
 impl Running {
@@ -149,8 +149,8 @@ pub(crate) async fn piece(
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
     );
-    // If no majority has answered, fail only if there is nothing to send. Entries that are known to be committed are
-    // still worth saving.
+    // Without a read index, still send the new entries that this node has applied, because they are committed. Fail
+    // only if there are no new entries.
     let is_confirmed = confirmed.is_ok();
     if last <= after {
         confirmed?;

@@ -62,7 +62,7 @@ impl<'a> SubjectUse<'a> {
         match (parts.next(), parts.next()) {
             (None, _) => self.topic != "dead" || stream == "dead",
             (Some(">"), _) | (Some("*"), Some(_)) => true,
-            // The name of a dead-letter topic may be shortened with a hash.
+            // Also accept a shortened stream name: a long dead-letter topic contains only `<start of name>~<hash>`.
             (Some(name), Some(_)) => {
                 name == stream
                     || name

@@ -89,7 +89,7 @@ impl Session {
         }
     }
 
-    /// Returns the sender of every record that this session submits for its user.
+    /// Returns the `Sender` that identifies this connection in submitted records, or `None` if it has no name.
     pub(super) fn sender(&self) -> Option<Sender> {
         self.memory.sender.get().copied()
     }

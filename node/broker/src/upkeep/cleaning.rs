@@ -38,7 +38,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// few publishes. The pause keeps the share of delayed publishes far below 1%, so that cleaning does not affect the p99
 /// latency.
 const PAUSE_PER_WORK: u32 = 256;
-/// The urgency during an erasure or on a nearly full disk. It makes the pause as long as the work.
+/// The minimum urgency during an erasure or on a nearly full disk. Each level of urgency divides `PAUSE_PER_WORK` by
+/// four, so at this level the pause after a chunk lasts as long as copying the chunk.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -71,7 +72,7 @@ struct Situation {
 }
 
 impl Situation {
-    /// Returns `None` if there is certainly nothing to clean.
+    /// Collects the current facts from `replica`. Returns `None` if there is certainly nothing to clean.
     fn of(replica: &Replica) -> Option<Self> {
         let (pressure, unerased) = (members::pressure(replica), replica.unerased());
         let state = replica.state.read();
@@ -147,7 +148,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         }
         let snapshot_bytes = replica.state.read().delta_bytes();
         let segments = survey.finish();
-        // The pause after a survey that leads to no step. It keeps surveys to a small share of the leader's time.
+        // How long to pause if this survey finds nothing to do. The pause grows with the survey's duration, so that
+        // surveys take only a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
         let worth_it = || {
@@ -226,8 +228,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    // If a queue is starved, seal regardless of `gain`. That estimate misses most of what workers write, because their
-    // records have no body.
+    // If a queue is waiting for disk space (`is_starved`), seal even if `gain` is small. Workers mostly write records
+    // without a body, and `gain` does not count such records.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
         || (pressure.is_high && is_last_resort(replica, pressure, gain));
@@ -236,8 +238,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // Format 3 has no `Seal`, but `Erase` also ends the segment. It makes cleaning copy the whole log, which is
-        // needed anyway to free the newest segment.
+        // Log format 3 has no `Seal`, so use `Erase`, which also ends the segment. `Erase` makes cleaning copy the
+        // whole log, but freeing the newest segment requires that anyway.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -289,7 +291,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
                 commit(replica, term, proposal).await?;
             }
             None if has_copied => return Ok(()),
-            // The state changed after the survey. The caller waits before it tries again.
+            // There was nothing to copy, so the survey is outdated. The error makes the caller wait and try again.
             None => return Err(Interrupted::NotCommitted),
         }
         drop(turn);
@@ -299,8 +301,8 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             (state.record_count, state.usage())
         };
         if std::mem::replace(&mut records, record_count) != record_count {
-            // The pause shrinks by a factor of four each time that the ratio of dead to live bytes rises by one, so that
-            // cleaning keeps up.
+            // The more dead bytes there are per live byte, the shorter the pause, so that cleaning keeps up. Each level
+            // of `urgency` divides the pause by four.
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
                 .min(15);

@@ -1,4 +1,5 @@
-//! The leader's task that publishes what the state asks for: scheduled messages, markers of expiry, and stored advisories.
+//! Carries out the leader tasks. `apply` only notes that a scheduled message, an expiry marker or an advisory is
+//! needed. This module runs on the leader, and publishes each of these messages when it is due.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

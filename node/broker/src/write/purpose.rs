@@ -52,7 +52,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
         Command::Step(op) if matches!(op.action, StepAction::Progress { .. }) => {
             in_queue(&op.queue, Retrying)
         }
-        // A job cannot end without its steps and signals.
+        // Steps and signals may use the reserve, because a job cannot finish unless they are stored.
         Command::Step(StepOp { queue, .. }) | Command::Signal(SignalOp { queue, .. }) => in_queue(
             queue,
             if results::is_small(record) {
@@ -104,7 +104,8 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
         },
         Command::Schedule(op) => match op.action {
             ScheduleAction::Delete | ScheduleAction::Pause => Some(TopicChange),
-            // Allow these for queues, because a worker sets its schedule before it joins.
+            // In a queue, setting or resuming a schedule may use the reserve. A worker sets its schedule before it
+            // joins, so a refusal would keep the worker from starting.
             ScheduleAction::Set { .. }
             | ScheduleAction::SetInQueue { .. }
             | ScheduleAction::Resume { .. } => in_queue(topic, Retrying),

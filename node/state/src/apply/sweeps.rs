@@ -16,7 +16,7 @@ use crate::{
     topic::{Keys, Purge, Work},
 };
 
-/// If deletions are too many to apply to a topic's consumers at once, a sweep applies them after this delay.
+/// The delay before a sweep updates a topic's consumers, if too many records were deleted to update them at once.
 const REVIEW_MS: u64 = 1_000;
 
 impl State {

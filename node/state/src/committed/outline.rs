@@ -37,7 +37,7 @@ struct Found {
 /// Consecutive records of an entry. The first and the last one are accepted records of the topic.
 #[derive(Clone, Default)]
 pub struct Piece {
-    /// The place in the entry's payload.
+    /// The piece's byte range within the entry's payload.
     pub bytes: Range<usize>,
     pub base_offset: u64,
     lamport_before: u64,
@@ -45,7 +45,7 @@ pub struct Piece {
     checksum: u32,
 }
 
-/// The places of a topic's records in one entry.
+/// The list of an entry's pieces for one topic. With it, a reader can load a record without reading the whole entry.
 pub struct Pieces {
     head: Head,
     log_id: LogId,
@@ -54,8 +54,8 @@ pub struct Pieces {
 }
 
 impl Found {
-    /// Returns a callback that collects the topic's records and pieces in `self`. The caller must call it for each
-    /// record of the batch, starting at the piece `first`.
+    /// Returns a callback that collects the topic's records and pieces in `self`. Call it for every record from the
+    /// start of the piece `first`. Pass the record's Lamport stamp, and its byte range if it belongs to the topic.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {
@@ -105,7 +105,7 @@ impl Outline {
         self.found.records.len()
     }
 
-    /// Returns `None` if there is no record with this offset.
+    /// Decodes the record at `offset`. Returns `None` if the outline has no such record.
     pub fn record(&self, offset: u64) -> Option<Result<Committed, DecodeError>> {
         let at = usize::try_from(offset.checked_sub(self.base_offset)?).ok()?;
         let &(position, lamport) = self.found.records.get(at)?;
@@ -141,7 +141,7 @@ impl Outline {
 }
 
 impl Pieces {
-    /// Returns `None` if the entry has no record with this offset.
+    /// Returns the piece that contains the record at `offset`, or `None` if the entry has no such record.
     pub fn find(&self, offset: u64) -> Option<&Piece> {
         let behind = self.all.partition_point(|piece| piece.base_offset <= offset);
         self.all[..behind].last().filter(|_| offset < self.end_offset)

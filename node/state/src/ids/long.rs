@@ -24,7 +24,7 @@ pub(crate) type LongId = (u64, Key);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LongIds {
-    /// The offset of each message.
+    /// Maps `(time of storing, hash of the id)` to the message's offset, oldest first.
     pub by_age: Journaled<LongId, u64>,
     stored_ms: BTreeMap<Key, u64>,
 }
@@ -37,7 +37,7 @@ impl LongIds {
         }
     }
 
-    /// Returns the offset of the message with the id of `record`, if it was stored at `since_ms` or later.
+    /// Looks for an earlier message with the same id as `record`, stored at `since_ms` or later. Returns its offset.
     pub(super) fn find(&self, record: &Record, scope: u64, since_ms: u64) -> Option<u64> {
         let key = (!self.by_age.is_empty()).then(|| key(record, scope))?;
         let stored_ms = self.stored_ms.get(&key).filter(|ms| **ms >= since_ms)?;

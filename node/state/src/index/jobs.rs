@@ -19,7 +19,7 @@ pub enum Job {
     /// kind.
     Cut {
         at: LogId,
-        /// See [`crate::UpkeepState::cut_entry`].
+        /// The index of the log entry that decided the cut. See [`crate::UpkeepState::cut_entry`].
         cut_entry: Option<u64>,
         /// The segments that retention deleted before their files were written, oldest first. The snapshot needs their
         /// contents.

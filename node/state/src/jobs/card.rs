@@ -63,7 +63,7 @@ pub(crate) struct Run {
     pub start_ms: u64,
     /// `(outcome, duration in milliseconds)`, or `None` while the attempt runs.
     pub end: Option<(AttemptOutcome, u64)>,
-    /// The offset of the note with its error.
+    /// The offset of the note that holds this attempt's error.
     pub error: Option<u64>,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct End {
 pub(crate) struct Crash {
     /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
-    /// When the next worker may claim the job, by the replicated clock.
+    /// When another worker may claim the job to report its death, by the replicated clock.
     pub due_ms: u64,
 }
 
@@ -163,7 +163,7 @@ impl Slot {
         number
     }
 
-    /// Returns the slot of the same kind with another number.
+    /// Returns a slot with the same variant as `self`, but holding `number`.
     pub(crate) fn with(self, number: u64) -> Self {
         match self {
             Self::Offset(_) => Self::Offset(number),

@@ -34,7 +34,8 @@ pub(crate) type RowKey = (u64, Option<Arc<str>>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
     pub(super) rows: Journaled<RowKey, Arc<Row>>,
-    /// The workers' versions by register number. Only registers with rows have an entry.
+    /// The versions that each queue's workers report, by the queue's register number. A queue without rows has no
+    /// entry.
     pub(super) versions: Journaled<u64, Arc<Versions>>,
     /// A generous estimate of the encoded size.
     bytes: usize,
@@ -58,7 +59,8 @@ impl Figures {
         figures
     }
 
-    /// Adds an event to the row of a name. `event` has at most one duration of each kind.
+    /// Adds the counts and durations in `event` to the row for the job name `name` in the register `number`. Creates
+    /// the row if the limits allow. `event` has at most one duration of each kind.
     pub(super) fn add(&mut self, number: u64, name: Arc<str>, event: &Bucket, now: Now) {
         if event.failed > 0 && mutant::is_broken(Mutant::FiguresMissFailure) {
             return;
@@ -92,7 +94,7 @@ impl Figures {
         growth.is_some()
     }
 
-    /// See [`Versions::note`].
+    /// Updates a queue's worker versions when an attempt starts. See [`Versions::note`].
     pub(crate) fn note_version(
         &mut self,
         number: u64,

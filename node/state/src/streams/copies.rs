@@ -10,7 +10,8 @@ use crate::Topics;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCopy {
-    /// The last offset that the import has written. Messages of leader tasks can have higher offsets.
+    /// The last offset that the import has written. The stream may extend further, because leader tasks also append
+    /// messages.
     pub last: u64,
     /// Whether a pass of the import is in progress. The stream's leader tasks wait until the pass ends.
     pub is_open: bool,

@@ -43,8 +43,8 @@ pub(crate) struct Ends {
     /// The next offset that the cursor visits. An ended record below it was still needed when the cursor passed, and is
     /// deleted when its last consumer is done.
     cursor: u64,
-    /// When `keep_done_ms` began to count for the cursor's next record, by the replicated clock. The value may be too
-    /// early.
+    /// A lower bound for when the next record at the cursor ended, by the replicated clock. The record becomes old
+    /// `keep_done_ms` later.
     next_ms: Option<u64>,
     /// The records below this offset count as old, even before `keep_done_ms` has passed.
     hurry_below: u64,
@@ -149,8 +149,8 @@ impl Topic {
         self.bounds().retention == Retention::Done
     }
 
-    /// With `retention: done`, estimates how many records are not ended. Counts one record before each ended range, and
-    /// all offsets after the last range.
+    /// Estimates how many records are not ended yet. Returns 0 unless the topic has `retention: done`. The estimate
+    /// assumes one open record before each ended range, and one at every offset after the last range.
     pub(crate) fn open_jobs(&self) -> u64 {
         let ended = self.ends().map(|ends| &ends.ended);
         let (ranges, last) = ended
@@ -200,8 +200,8 @@ impl Topic {
         ended.insert(first, last);
     }
 
-    /// Returns the replicated clock at which the record at `offset` was stored. `lead_ms` is how far the topic's clock
-    /// is ahead of the replicated clock.
+    /// Returns when the record at `offset` was stored, by the replicated clock. The topic keeps times by its own clock,
+    /// which is `lead_ms` ahead of the replicated clock.
     pub(crate) fn stored_ms(&self, offset: u64, lead_ms: u64) -> u64 {
         let row = self.table().and_then(|table| table.get(offset));
         let span = || self.spans_from(offset).next().map(|span| span.clock_ms);

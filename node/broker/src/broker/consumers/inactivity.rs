@@ -35,7 +35,7 @@ impl NatsConsumer {
                 (true, false) if used_at.elapsed() >= inactive => return,
                 (true, false) => {}
                 (false, true) => self.mark_as_used(),
-                // An unused replicated consumer needs no timer.
+                // The consumer is replicated and unused. `apply` handles its expiry, so just sleep until the next pull.
                 (false, false) => {
                     self.pulled.notified().await;
                     self.pulled.notify_one();

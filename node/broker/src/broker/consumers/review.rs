@@ -42,7 +42,8 @@ impl Broker {
         });
     }
 
-    /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
+    /// Ends the tasks of deleted consumers, and notifies the tasks of changed consumers. Also starts a task for each
+    /// push consumer, to wait for a subscriber.
     pub(crate) async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
         for served in self.consumers.all() {
             match served.with_state(|consumer| consumer.revision) {

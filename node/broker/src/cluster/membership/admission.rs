@@ -56,8 +56,8 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // A running voter with this name always counts as a rival. A running learner counts only if the joining node's
-        // Raft id is not in the membership.
+        // A *rival* is a running member with the same name, which blocks the join if it has another address. A voter is
+        // always a rival. A learner is one only if the joining node's Raft id is not in the membership.
         let is_rival = |known: &Known<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

@@ -27,7 +27,8 @@ pub(crate) async fn run(replica: Arc<Replica>, own: Member) {
         });
         check_own(&replica, &own);
         replica.links.addresses.admit(|id| members.contains_key(&id));
-        // A node without a leader may need links to nodes that are not in its membership yet.
+        // Close the links to non-members, but only while there is a leader. Without one, this node may need links to
+        // nodes that are missing from its copy of the membership.
         if leads || replica.hears_leader() {
             let is_member = |name: &str| members.values().any(|member| member.name == name);
             replica.links.keep(is_member);

@@ -93,7 +93,8 @@ pub(crate) fn next_step(change: &Change, is_begun: bool, now: &Situation) -> Res
         Change::Add { id } if is_voter(id) => Ok(Step::Done),
         Change::Add { id } => now.check_name(id).map(|()| Step::AwaitJoin),
         Change::Remove { id } => remove(id, is_begun, now),
-        // The join of the new member normally removes the old one. A replaced leader needs this separate removal.
+        // The new member has joined, which normally removes the old member too. But if the old member was the leader,
+        // it must still be removed here.
         Change::Replace { id, with } if is_voter(with) && is_begun => remove(id, true, now),
         Change::Replace { id, with } if is_voter(with) => match remove(id, false, now) {
             // The request was repeated after the change was complete.

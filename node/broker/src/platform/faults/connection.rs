@@ -98,7 +98,8 @@ impl Sink<Bytes> for Dormant {
 }
 
 impl Faults {
-    /// Subjects the answers on an accepted connection to the faults. `sender` finds the peer's name in a received frame.
+    /// Wraps an accepted connection, so that the faults affect its outgoing frames. `sender` extracts the peer's name
+    /// from a received frame.
     pub(crate) fn accepted(
         &self,
         connection: Connection,
@@ -117,7 +118,8 @@ impl Faults {
         }
     }
 
-    /// Puts a queue in front of `out`. Dropping the result closes `out` and discards the queue.
+    /// Wraps `out` in a queue that delays frames according to the faults. Dropping the wrapper closes `out` and
+    /// discards the queued frames.
     pub(super) fn queued(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
         if !self.are_allowed() {
             return Box::pin(Dormant {

@@ -13,8 +13,8 @@ use crate::{read::live::LiveReader, replica::Replica};
 
 /// Where the index cannot find the matches, the log is scanned. One step of the scan reads this many bytes.
 const SCAN_BYTES: usize = 128 << 10;
-/// A step of a log scan decodes no further entry once it has this many records. Records beyond a page would have to be
-/// read again.
+/// One step of a log scan stops decoding entries once it has this many records. Any records that do not fit into the
+/// reader's page would have to be read again for the next page.
 const SCAN_RECORDS: usize = 512;
 
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
@@ -27,8 +27,8 @@ pub struct LogPlace {
     pub(super) checked: Option<Age>,
 }
 
-/// The next records of matching topics: either where they are, or the records themselves. Both lists are empty only at
-/// the end of the log.
+/// The result of one search for records of matching topics. It lists either log `entries` that must still be read, or
+/// `records` that are already loaded. If both lists are empty, the reader is at the end of the log.
 #[derive(Default)]
 pub(crate) struct Matches {
     /// Log entries in order. Some of their records may be deleted.
@@ -42,8 +42,8 @@ pub(crate) struct Matches {
 }
 
 impl LogPlace {
-    /// Returns whether the reader may skip the records that `state` has deleted. Otherwise retention has taken another
-    /// step, and the reader must call [`Replica::matching`] first.
+    /// Returns whether this position has been checked against the latest retention step in `state`. If not, retention
+    /// may have deleted records that the reader needs, and the reader must call [`Replica::matching`] first.
     pub(crate) fn is_checked(&self, state: &State) -> bool {
         self.checked == state.upkeep.ages.expired && state.is_complete()
     }
@@ -87,8 +87,8 @@ impl Replica {
         }
     }
 
-    /// Searches one index segment, one chunk or a few log entries. The records are those of all topics. Returns `None` if
-    /// the log was cut in the meantime.
+    /// Does one step of the search, in one index segment, one chunk or a few log entries. The caller must still filter
+    /// the returned `records` by topic. Returns `None` if the log was cut in the meantime.
     async fn search(
         &self,
         pattern: &Pattern,
@@ -185,7 +185,7 @@ impl Replica {
 
 fn expand_matched(entry: &Entry, matched: &Matched) -> io::Result<Vec<Committed>> {
     let mut next: Vec<u64> = matched.topics.iter().map(|(_, base)| *base).collect();
-    // The last topic that was searched for, and its position. The next record often has the same topic.
+    // Cache the last lookup as `(topic, index in matched.topics)`, because consecutive records often share a topic.
     let mut last: Option<(Arc<str>, usize)> = None;
     let offset = |topic: &Arc<str>| {
         let at = match &last {

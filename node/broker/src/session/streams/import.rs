@@ -23,10 +23,10 @@ use crate::{
     rights::SubjectUse,
 };
 
-/// A stream that the user may fill with any messages.
+/// An import into one stream. The user has the right to write any message to this stream.
 struct Import<'a> {
     stream: Stream<'a>,
-    /// When the source was created.
+    /// When the stream was created on the source server.
     created_us: i64,
 }
 

@@ -37,8 +37,8 @@ struct Rivals {
 }
 
 impl State {
-    /// Returns the reason not to store an enqueued job. After `None`, the caller still checks the limits that apply to all
-    /// messages.
+    /// Checks whether an enqueued job may be stored. If not, returns the outcome for the client. If this returns
+    /// `None`, the caller must still check the limits that apply to all messages.
     pub(in crate::apply) fn job_refusal(
         &self,
         record: &Record,
@@ -72,8 +72,8 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // Check that the group has room to cancel the replaced job. In a batch, assume that there is such a job: it may
-        // be an earlier job of the batch, which is not stored yet.
+        // Check that the group can track one more cancelled job, since replacing a job cancels it. In a batch, check
+        // even if no job to replace was found: the batch's earlier jobs are not stored yet, and may be replaced too.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -310,8 +310,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // Copy only these fields from the delayed job's card. Take the rest from the message, because a card made
-            // by `adopt_delayed` lacks them.
+            // Keep the enqueue time, the claim and the steps from the delayed job's card. The other fields come from
+            // the message, because they are missing in a card that `adopt_delayed` has made.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -319,7 +319,8 @@ impl State {
             self.jobs.labels.release(old.user);
         }
         self.jobs.cards.insert(number, Slot::Offset(offset), &card);
-        // A record that the group's filter skips will never run. If a client may be waiting for it, end it as cancelled.
+        // The group's filter may skip this job, which then never runs. If a client may be waiting for the skipped job,
+        // end the job as cancelled.
         let group = self.consumers.get(&Key::queue(record.topic.clone()));
         if group.is_some_and(|group| !group.definition.filters.is_empty())
             && self.open_job(number, offset, self.clock_ms).is_none()

@@ -47,7 +47,7 @@ impl Consumers {
         });
     }
 
-    /// Adds a restored group. Its new id makes all older receipts expire.
+    /// Adds a restored group. The group gets a new id, so receipts from before the restore are no longer valid.
     pub(crate) fn admit(
         &mut self,
         origin: Origin,

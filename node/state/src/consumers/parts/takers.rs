@@ -31,8 +31,8 @@ impl Takers {
         }
     }
 
-    /// Builds the queue from the members that have room, except `left_out` and those with no answer since their last
-    /// timeout.
+    /// Builds the queue from the members that can take more records. Omits the member `left_out`, and any member that
+    /// has not answered since its last timeout.
     pub(crate) fn of_ready(holders: &Holders, left_out: Option<u64>) -> Self {
         let (count, room) = holders.ready_totals();
         let member = left_out

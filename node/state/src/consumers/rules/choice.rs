@@ -46,7 +46,7 @@ pub(crate) enum Takes {
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     pub count: u64,
-    /// The caller has found no new record for the consumer below this offset.
+    /// The search for new records may start at this offset, because the caller has found none at lower offsets.
     pub skip_to: u64,
     pub(crate) max_bytes: u64,
     pub(crate) takes: Takes,
@@ -71,8 +71,8 @@ impl Wanted {
 pub(crate) struct Chosen {
     /// Whether calling `choose` again right away could find more jobs.
     pub has_more: bool,
-    /// `(offset, attempts)` of each job that has used up its attempts. Used only in log format 2, which has no dead
-    /// letters here.
+    /// `(offset, attempts)` of each job that has used up its attempts. Used only in log format 2, where these jobs do
+    /// not become dead letters.
     pub exhausted: Vec<(u64, u64)>,
 }
 
@@ -85,8 +85,8 @@ enum Next {
 }
 
 impl Consumer {
-    /// Calls `take` with the offset and the lane of each job that may start. `take` must deliver the job and return true. Only an
-    /// isolated job may be declined, which ends the choice.
+    /// Chooses the jobs to deliver next, and calls `take` with each job's offset and lane. `take` must deliver the job
+    /// and return true. For an isolated job only, `take` may return false, and then no further job is chosen.
     pub(crate) fn choose(
         &mut self,
         wanted: Wanted,
@@ -193,8 +193,8 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // Move the search back to the planned offset, because a delivery above may have moved it too far. That
-            // happens if a node has returned an unsent message that belonged to an earlier consumer of the same name.
+            // Reset the backlog's position to `plan.next`, because the calls of `take` may have advanced it too far.
+            // That happens if a node has given back an unsent message of an earlier consumer with the same name.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;

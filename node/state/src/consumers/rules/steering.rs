@@ -100,8 +100,8 @@ impl Consumer {
         }
     }
 
-    /// Ends the pending jobs at `offsets`, whose records are deleted. A running job only gets its fate. `offsets` must
-    /// be sorted.
+    /// Ends the pending jobs at `offsets`, because their records were deleted. A running job is only marked with its
+    /// fate, and ends later. `offsets` must be sorted.
     pub(crate) fn lose(&mut self, offsets: &[u64], context: &Context<'_>) {
         let mut skipped = None;
         for &offset in offsets {

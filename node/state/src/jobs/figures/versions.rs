@@ -16,7 +16,7 @@ use crate::now::Now;
 /// A version stays live for this long after it was last seen, so that it outlasts a failover, or the pause between two pulls.
 const MEMBER_GRACE_MS: u64 = 15_000;
 const PULL_GRACE_MS: u64 = 600_000;
-/// A further version is ignored while this many are live.
+/// Maximum number of live versions of a queue. At the limit, new versions are ignored.
 const MAX_LIVE: usize = 8;
 const MAX_VERSION_BYTES: usize = 64;
 

@@ -18,9 +18,9 @@ impl Grants<'_> {
         self.advanced_to.is_some()
     }
 
-    /// Asks the leader to keep `request` until messages arrive for the first `added` pulls. Returns false if that is
-    /// not possible. Otherwise the caller must [`Self::withdraw`] the request before making another, and within
-    /// [`crate::Timings::advance`].
+    /// Asks the leader to hold `request` until messages arrive for the first `added` pulls. Returns false if the leader
+    /// cannot hold it. After `true`, the caller must call [`Self::withdraw`] within [`crate::Timings::advance`], and
+    /// must make no other request until then.
     pub(in crate::broker) async fn request_in_advance(
         &mut self,
         request: DeliveryRequest,
@@ -80,7 +80,8 @@ impl Grants<'_> {
             _ if self.served.replica.followed() == leader => {
                 self.ask(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
-            // The leader has changed. After a strong read, the request is either applied here or lost.
+            // The leader has changed, so wait for the read index. After that, this node has either applied the request,
+            // or the request will never be committed.
             _ => self.served.replica.await_read_index().await.is_ok(),
         };
         let granted = unconstrained(self.receive()).now_or_never();

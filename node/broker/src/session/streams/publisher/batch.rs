@@ -28,7 +28,7 @@ pub enum Answer<'a> {
         size: usize,
         last: u64,
     },
-    /// The subject of an acknowledgement names no consumer.
+    /// An acknowledgement was sent to this subject, but no consumer matches the subject.
     NoConsumer(&'a str),
     UnknownAcknowledgement,
 }
@@ -55,7 +55,7 @@ pub struct Batch {
     /// `replies`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
-    /// The position and the audit line of each record that purges.
+    /// `(index of the record, audit line)` for each record that purges messages.
     pub(super) audited: Vec<(usize, Entry)>,
 }
 

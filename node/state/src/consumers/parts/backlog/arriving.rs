@@ -48,7 +48,7 @@ impl Arriving {
         &self.jobs
     }
 
-    /// Returns the pieces for [`Self::add`]. There is at least one, and each has up to `most` locks or jobs.
+    /// Encodes the locks and jobs as one or more pieces, which [`Self::add`] decodes. A piece holds up to `most` items.
     pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> {
         let (mut locks, mut jobs) = (self.locks.iter(), self.jobs.iter());
         (0..=(self.locks.len() + self.jobs.len()) / most).map(move |_| {
@@ -139,7 +139,7 @@ impl Wire for Arriving {
 }
 
 impl Backlog {
-    /// Takes the locks out, and returns them with the group's `jobs`.
+    /// Moves the key locks out of this backlog, and bundles them with the group's pending `jobs` for the transfer.
     pub(crate) fn depart(&mut self, jobs: PendingJobs) -> Arriving {
         Arriving {
             max_attempts: self.definition.max_deliveries(),

@@ -1,4 +1,5 @@
-//! The latest ranges of records that were deleted before their delivery. Each member is told of them once.
+//! Remembers the latest ranges of offsets whose records were deleted before their delivery, so that each member of the
+//! group can be told once which records were skipped.
 
 use std::collections::VecDeque;
 
