@@ -26,7 +26,7 @@ pub(crate) struct Backups {
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// When a continuous backup last said that it can restore something.
     restorable_at: parking_lot::Mutex<Option<Instant>>,
-    /// The time and the requester of the last audit line about a request for entries.
+    /// `(time, requester)` of the last audited request in which a backup asked for log entries.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
@@ -86,8 +86,8 @@ impl Backups {
         *self.running.borrow() > 0
     }
 
-    /// Returns whether deleting the log up to `cut` must keep waiting for a continuous backup. The wait started at
-    /// `began`. A backup that has already missed an entry is not waited for.
+    /// Returns whether the log up to the index `cut` must be kept, because a continuous backup is still copying it.
+    /// `began` is when the deletion began to wait. Returns false if an entry that the backup needs is already deleted.
     pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs =

@@ -23,7 +23,7 @@ pub(crate) use self::{
 const DAY: i64 = 86_400;
 /// How far ahead to search for a match, in seconds. The rarest date, a Sunday on 29 February, can be 40 years away.
 const HORIZON: i64 = 41 * 365 * DAY;
-/// A zone's new rules move a run by at most this many seconds.
+/// An update of a time zone's rules is assumed to move a planned run by at most this many seconds.
 const LARGEST_SHIFT: i64 = 3 * 3_600;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

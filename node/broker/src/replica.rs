@@ -70,14 +70,16 @@ pub struct Replica {
     pub(crate) out_of_service: watch::Sender<OutOfService>,
     pub(crate) timings: &'static Timings,
     pub(crate) started: Instant,
-    /// The time in which this node has run. A node that gets no processor time must not blame others for the silence.
+    /// A clock that advances only while this process runs. It measures the silence of peers, so that a suspended node
+    /// does not mistake its own pause for their failure.
     pub(crate) running: RunningTime,
     pub(crate) candidacy: Arc<Candidacy>,
     /// The time of the last message from a leader. `None` before the first one.
     pub(crate) leader_heard: Mutex<Option<Mark>>,
     /// Whether this node leads without the answers of a majority. Then it accepts no records.
     pub(crate) majority_lost: AtomicBool,
-    /// Whether this leader sends no heartbeats, so that others can elect a leader that reaches a majority.
+    /// Whether this leader has paused its heartbeats. The pause lets the other nodes elect a leader that can reach a
+    /// majority.
     pub(crate) heartbeats_paused: AtomicBool,
     pub(crate) disk: disk_state::DiskState,
     /// Whether the node is about to stop the engine. Then the node refuses the requests of peers.
@@ -187,7 +189,8 @@ impl Replica {
         let members: Vec<_> = self
             .raft
             .state(|state| state.members().map(|(_, member)| member.clone()).collect());
-        // Use the current addresses, because in a copied cluster the stored ones point to the original.
+        // Take the addresses from the links. If the cluster was started from copied data folders, the addresses in the
+        // membership still point to the original cluster.
         let current = members.iter().filter_map(|member| self.links.current(member));
         let mut nodes: Vec<_> = current
             .map(|Member { name: id, host, port }| NodeSpec { id, host, port })
@@ -197,7 +200,7 @@ impl Replica {
         Some(NodesLine { cluster_id, nodes })
     }
 
-    /// Returns the names of the voters, and for each whether it is this node.
+    /// Returns `(name, whether it is this node)` for each voter.
     pub fn voters(&self) -> Vec<(String, bool)> {
         let members = self.raft.state(|state| state.member_list()).into_iter();
         members

@@ -40,8 +40,8 @@ const WITH_SCHEDULES: u8 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
-    /// Retention has deleted the records up to this log entry. These deletions are not listed in `topics`; they are
-    /// repeated when the delta is read.
+    /// Retention has deleted the records up to this log index. `topics` does not list these deletions, so the reader of
+    /// the delta must apply retention again.
     pub(super) expired: Option<u64>,
     pub(super) ages: Vec<Age>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
@@ -189,9 +189,9 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
 /// What the caller will build from a sum of deltas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Purpose {
-    /// A state, which needs every topic decoded.
+    /// The caller builds a `State`, so all topics are kept decoded.
     State,
-    /// A snapshot. The topics stay encoded, and are decoded one at a time.
+    /// The caller builds a snapshot, so the topics stay encoded and are decoded one at a time.
     #[default]
     Snapshot,
 }
@@ -210,13 +210,13 @@ pub(super) struct Sum {
     /// The log is deleted up to this entry.
     pub cut: Option<u64>,
     purpose: Purpose,
-    /// The topics for [`Purpose::State`].
+    /// The decoded topics, by name. Used only with [`Purpose::State`].
     decoded: BTreeMap<Arc<str>, Box<Topic>>,
     /// One reader for each delta, with the encoded topics that are still to be read.
     readers: Vec<Reader>,
     /// For each reader, `(name of its next topic, index in readers)`. The smallest name comes first.
     next: BinaryHeap<Reverse<(String, usize)>>,
-    /// The size of the topics in the first reader, and in all readers.
+    /// `merged_bytes` is the size of the encoded topics in `readers[0]`. `unread_bytes` is their size in all `readers`.
     merged_bytes: usize,
     unread_bytes: usize,
 }
@@ -231,8 +231,8 @@ impl Sum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
-        // Later deltas replace the rows of earlier deltas, so an occasional merge frees memory. Merge before taking this
-        // delta's `expired`: a merge applies retention, and this delta may have exempted a topic from it.
+        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Do so before adopting
+        // `delta.expired`. Otherwise, the merge could apply that retention to a topic that `delta` has exempted.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;

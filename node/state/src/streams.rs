@@ -84,7 +84,7 @@ pub struct Streams {
     /// `longest_window_ms` from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
-    /// The tasks are saved in the deltas, not in the checkpoint.
+    /// The pending leader tasks. They are saved in the deltas, not in the checkpoint.
     pub tasks: LeaderTasks,
     /// The events of the current entry, to be sent to core NATS subscribers.
     pub(crate) news: Vec<News>,
@@ -95,7 +95,7 @@ impl Streams {
         self.by_name.get(name)
     }
 
-    /// See [`StreamDefinition::deletes_consumed`].
+    /// Returns whether `name` is a stream in which acknowledgements delete messages.
     pub fn deletes_consumed(&self, name: &str) -> bool {
         self.get(name)
             .is_some_and(|stream| stream.definition.deletes_consumed())
@@ -160,7 +160,7 @@ impl Streams {
         self.by_name.len() * size_of::<Stream>()
     }
 
-    /// Deletes the stream `name`. For a plain topic, only removes its scheduled review.
+    /// Deletes the stream `name`. If `name` is a topic but not a stream, only removes its item in `reviews`.
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
         self.reviews.remove(name);
         self.copies.remove(name);

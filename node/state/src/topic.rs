@@ -64,9 +64,11 @@ pub struct Topic {
     spans: VecDeque<Span>,
     span_records: u64,
     span_bytes: u64,
-    /// A range for each sealed segment with records of the topic, oldest first.
+    /// The positions of the topic's records in the sealed index segments: one `SegmentRange` for each segment that has
+    /// any, oldest first.
     segment_ranges: Vec<SegmentRange>,
-    /// A run for each log entry in the growing segment with records of the topic, oldest first.
+    /// The positions of the topic's records in the growing index segment: one `Run` for each log entry that has any,
+    /// oldest first.
     runs: Vec<Run>,
     rare: Option<Box<Rare>>,
     has_settings: bool,
@@ -81,13 +83,16 @@ struct Rare {
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
     ends: Option<Box<Ends>>,
-    /// Where cleaning has put the records of the spans, oldest first.
+    /// The new locations of the untracked records (those in spans) that cleaning has copied, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// The cluster's total downtime at the moment when the topic began to age by cluster time. `None` if it does not
-    /// age that way. The topic's clock is the replicated clock plus all later downtime. An import makes this value
-    /// negative, so that records can be older than the cluster.
+    /// The part of the cluster's downtime that does not count towards the age of this topic's records. It is the total
+    /// downtime at the moment when the topic began to measure ages by cluster time. `None` if the topic does not use
+    /// cluster time.
+    ///
+    /// The topic's clock is the replicated clock plus the rest of the downtime. An import makes this value negative, so
+    /// that records can be older than the cluster.
     uncounted_ms: Option<i64>,
 }
 
@@ -200,7 +205,8 @@ impl Topic {
         self.count_untracked(start..end) + self.table().map_or(0, |table| table.count(start..end))
     }
 
-    /// Counts the stored records with these offsets that have neither a key nor a time to live.
+    /// Counts the untracked records in the offset range `start..end`. An untracked record has neither a key nor a time
+    /// to live.
     pub fn count_untracked(&self, Range { start, end }: Range<u64>) -> u64 {
         let spans = self.spans_from(start).take_while(|span| span.first < end);
         spans

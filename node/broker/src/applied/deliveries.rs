@@ -16,8 +16,8 @@ use crate::platform::runtime;
 /// Maximum number of results that wait for one task. Further results are dropped, and their messages are delivered
 /// again after their acknowledgement timeout.
 const QUEUED_DELIVERIES: usize = 16;
-/// Each request has an id, called its receiver. These low bits of the id count the requests of one task. The other bits
-/// identify the task's mailbox.
+/// The mask for the low bits of a request's id (its `receiver`). The low bits number the requests of one task. The high
+/// bits identify the task's mailbox.
 const SERIAL_MASK: u64 = 0xffff;
 
 fn mailbox_of(receiver: u64) -> u64 {
@@ -30,7 +30,7 @@ pub(crate) struct Deliveries {
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
     /// The recent results of requests that other nodes made.
     recent: Mutex<Recent>,
-    /// The replicated clock in milliseconds, and when this node applied the entry with that time.
+    /// `(time of the replicated clock in milliseconds, instant when this node applied the entry with that time)`.
     clock: Mutex<Option<(u64, Instant)>>,
 }
 

@@ -17,8 +17,8 @@ pub(crate) enum Scope {
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. In this scope, a `Bell` holds an offset instead of a log index. This variant sorts last, so
-    /// one lookup tells whether any reader follows keys.
+    /// The keys of a topic. For keys, a reader's `Bell` holds the matching record's offset instead of a log index. Keep
+    /// this variant last: the last item of `Patterns::roots` then tells whether any reader follows keys.
     Keys(Arc<str>),
 }
 

@@ -30,7 +30,8 @@ pub(crate) struct Watermarks {
 
 #[derive(Default)]
 struct Watched {
-    /// Sorted by name, so that every run of a simulation notifies the tasks in the same order.
+    /// The channel of each watched topic. The map is sorted, so that every run of a simulation notifies the tasks in
+    /// the same order.
     by_topic: BTreeMap<String, watch::Sender<u64>>,
     /// When the table has this many topics, those that no task watches are removed.
     sweep_at: usize,

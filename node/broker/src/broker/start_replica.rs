@@ -98,7 +98,8 @@ impl Broker {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             }
             let store = LogStore::new(log.clone(), &recovered, names, trace)?;
-            // Reading the file registers its contents, so that the scrubber can restore it.
+            // Read the file only so that `files` remembers its contents. The scrubber can then rewrite the file if it
+            // gets damaged.
             files.read(&log_dir.with_file_name(ORIGIN_FILE))?;
             let deleted = DeletedEntries::open(files, log_dir.join("deleted"), &log)?;
             let opened = index::open(index_dir, machine.disk.clone(), stamp, limits, &log)?;
@@ -115,7 +116,7 @@ impl Broker {
         for bad in &opened.dropped {
             tracing::warn!(target: "storage", "rebuilding an index segment: {bad}");
         }
-        // The writer may have reported a newer entry already.
+        // Announce the log's flushed index. Take the maximum, because the log's writer may have reported a newer index.
         newest.send_modify(|newest| *newest = (*newest).max(store.log().flushed_index()));
         Ok(Files {
             store,
@@ -306,7 +307,7 @@ impl Broker {
     }
 }
 
-/// Stops the node if `purging` fails.
+/// Runs `purging`, which deletes old log entries. Stops the node if that fails.
 async fn purge_log(
     purging: impl Future<Output = Result<(), impl std::fmt::Display>>,
     fatal: mpsc::Sender<String>,
@@ -325,8 +326,8 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     }
 }
 
-/// Returns the cut of the log if the entries up to it are not deleted yet. That happens after a crash between the cut's
-/// snapshot and the deletion.
+/// Returns the last entry of an unfinished cut, if there is one. A cut first saves a snapshot and then deletes the
+/// log's start, so a crash in between leaves it unfinished.
 fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep

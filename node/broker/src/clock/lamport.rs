@@ -66,7 +66,7 @@ struct Shared {
     behind: AtomicU64,
     /// Whether the clock has no values left because the next ceiling could not be written.
     stalled: AtomicBool,
-    /// See [`Lamport::is_late`].
+    /// Whether the clock has no values left and the write of the next ceiling hangs. See [`Lamport::is_late`].
     is_late: AtomicBool,
     /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
     has_reserved_space: Mutex<bool>,
@@ -176,7 +176,8 @@ impl Lamport {
         let mut has_reserved_space = shared.has_reserved_space.lock();
         let ceiling = shared.ceiling.load(Acquire);
         let stored = shared.files.read(&shared.path).ok().flatten();
-        // Only a lower or unreadable ceiling is damage. A failed write may have left a higher one.
+        // The file is damaged if it is unreadable, or if its value is below `ceiling`. A higher value is fine: a write
+        // that reported a failure may still have stored it.
         let is_damaged = stored.and_then(|bytes| parse(&bytes).ok()) < Some(ceiling);
         if is_damaged {
             shared.write(ceiling, &mut has_reserved_space)?;
@@ -279,7 +280,8 @@ impl Shared {
             if value <= ceiling || self.stalled.load(Relaxed) || self.is_late.load(Relaxed) {
                 return;
             }
-            // Wait in two halves. If the process was suspended, the first half may time out although the disk is healthy.
+            // Report a hung disk only after two timeouts of half the limit each. A single timeout may only mean that
+            // the process was suspended.
             if self.done.wait_for(&mut reserver, LONGEST_WAIT / 2).timed_out() && reserver.asked {
                 timeouts += 1;
                 self.is_late.fetch_or(timeouts == 2, Relaxed);

@@ -143,8 +143,8 @@ async fn await_successors(replica: &Replica) {
             needed_at = replica.ran();
         } else if committed > replica.log.log().flushed_index() || replica.ran() >= needed_at + NOTICED_BY_ALL
         {
-            // The other disks work: a majority has flushed an entry that this node could not, or has had time to report a
-            // stall and has reported none.
+            // The disks of the other nodes work. Either they have committed an entry that this node has not flushed, or
+            // `NOTICED_BY_ALL` has passed and a majority still reports no stall.
             return;
         }
         replica.await_period(PERIOD).await;

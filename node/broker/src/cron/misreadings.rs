@@ -61,7 +61,8 @@ fn of_other_dialect(written: &[&str], words: &[&str]) -> Option<String> {
             "? in the {name} matches every {name}; write the {name} that you want, or *"
         ));
     }
-    // Spring also has `?`, but numbers the days as Wiber does. `0` and `1-5` suggest Spring, so they get no warning.
+    // A `?` suggests an expression from Quartz or AWS, which number the weekdays differently from Wiber. But Spring
+    // also uses `?`, with Wiber's numbering. So do not warn about the weekdays `0` and `1-5`, which suggest Spring.
     let (days, named) = (words[WEEKDAY], aws::named_days(words[WEEKDAY]));
     (words[DATE] == "?" && named != days && days != "1-5" && days != "1-7" && !days.contains('0')).then(|| {
         format!(

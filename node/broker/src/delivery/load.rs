@@ -32,7 +32,7 @@ impl Replica {
             OnDamage::AwaitRepair
         };
         match self.load_or(on_damage, key, offsets, max_bytes).await {
-            // The box keeps this rare path out of the memory of every member.
+            // Box the future of this rare path, so that it does not enlarge the future of every member.
             Err(FetchError::Io(_)) => Box::pin(self.load_singly(key, offsets, max_bytes)).await,
             page => Ok(page?.into_iter().map(Ok).collect()),
         }

@@ -38,7 +38,7 @@ const GONE: &str = "the result has expired, or was deleted";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Whole,
-    /// Only the starts of the texts.
+    /// Only the first `PREVIEW_CHARS` characters of each text, for a list of jobs.
     Listed,
     /// Only how the job has ended.
     End,
@@ -54,7 +54,8 @@ pub(crate) struct Loaded {
 }
 
 impl Replica {
-    /// Reads the records of jobs. The caller must limit their size.
+    /// Loads the data, results and errors of the jobs in `views` from the log. The caller must limit the total size of
+    /// these jobs.
     pub(crate) async fn load_jobs(
         &self,
         queue: &str,
@@ -131,7 +132,8 @@ impl Replica {
         views.into_iter().map(complete).collect()
     }
 
-    /// Adds the short fields that need the job's message or this node's clocks.
+    /// Fills in the job's due time from this node's clocks. Also copies the id, key, name and other short fields from
+    /// `data`, the job's message.
     pub(crate) fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
         let record = &mut view.record;
         record.due_ms = view.due.map(|due| match due {
@@ -204,8 +206,8 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns whether to show a header as set by the producer. This excludes headers that are also fields of the job
-/// record, and the default result TTL.
+/// Returns whether a header is listed among the producer's own headers. Two kinds are hidden: headers that the job
+/// record shows as separate fields, and a result TTL with the default value.
 fn is_producers((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,

@@ -129,7 +129,8 @@ pub(crate) struct ResultFeed {
     id: String,
     listener: Listener,
     signal: Option<Signal>,
-    /// The serial of the last job whose result the subscriber has, or does not want.
+    /// The serial of the job to skip: its result was already sent, or existed before a subscription that wants only new
+    /// records.
     passed: Option<u64>,
 }
 

@@ -41,7 +41,7 @@ const MAX_FAULTS: usize = 128;
 pub struct Faults {
     injected: watch::Sender<Vec<Fault>>,
     flush_delay: Arc<FlushDelay>,
-    /// Whether faults are not allowed yet.
+    /// True until fault injection is allowed on this node.
     is_dormant: Arc<AtomicBool>,
 }
 

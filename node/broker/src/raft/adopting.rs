@@ -1,5 +1,5 @@
-//! Fits the log of a starting node to a snapshot that it has copied from another node, as the engine would for a snapshot
-//! from the leader.
+//! Installs a snapshot that a starting node has copied from another node, and adjusts the node's log to match. The Raft
+//! engine does the same when it receives a snapshot from the leader.
 
 use std::io;
 
@@ -11,9 +11,10 @@ use super::{
     log_store::{done, encode_vote, flushed, term_of_vote},
 };
 
-/// Prepares the log for a snapshot of the committed state after the entry `at`, and awaits `save`, which writes the snapshot.
-/// `format` is the log format that the snapshot needs. The log must not be purged beyond `at`. The caller must open the log
-/// again afterwards.
+/// Prepares the log for a snapshot, and awaits `save`, which writes the snapshot. `at` is the last entry that the
+/// snapshot covers, and `format` is the log format that the snapshot needs.
+///
+/// No entry after `at` may have been purged. The caller must open the log again afterwards.
 pub(crate) async fn adopt_snapshot(
     (log, recovered): (&Log, &Recovered),
     own: RaftId,
@@ -34,8 +35,8 @@ pub(crate) async fn adopt_snapshot(
         }
         run(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
-    // No entry may have a higher term than the vote, so raise the vote. The node votes for itself, which promises nothing to
-    // any other node.
+    // Raise the term of the stored vote to `at.term`, because no log entry may have a higher term than the vote. The
+    // node votes for itself, so that it makes no promise to another node.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
         let vote = encode_vote(&convert::vote(Vote {
             term: at.term,

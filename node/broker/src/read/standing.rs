@@ -29,8 +29,8 @@ impl Replica {
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
-            // A follower with a full disk counts as behind even if it is current right now. It catches up only now and then,
-            // when it accepts an entry of retention together with all records before it.
+            // A follower with a full disk counts as behind even if it has all entries right now, because it cannot keep
+            // up. It accepts new records only occasionally, together with a retention entry that follows them.
             if self.disk_space.is_left_behind_by(id) {
                 return Finding::Behind(leader, DISK_FULL);
             }

@@ -20,13 +20,13 @@ pub(super) struct Audited {
     /// The position of the change among the writer's records.
     pub at: usize,
     pub entry: Entry,
-    /// A clone of [`super::Memory::open_changes`].
+    /// A clone of [`super::Memory::open_changes`]. While it exists, the session counts this change as unanswered.
     pub _open: Option<Arc<()>>,
 }
 
 impl Session {
-    /// Begins the audit line of a request. The session's own methods do that for all changes of topics, groups, streams and
-    /// consumers.
+    /// Begins the audit line of a request. A port need not call this for changes of topics, groups, streams and
+    /// consumers, because the session audits those changes itself.
     pub fn audit(&self, action: &'static str, object: &str) -> Entry {
         let actor = Actor {
             user: Some(self.user().unwrap_or("-").to_owned()),
@@ -87,7 +87,8 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // This session may just have deleted the topic, so check again once its own changes are applied.
+        // This session may just have deleted the topic. So require that none of its changes is unanswered, wait until
+        // this node has applied them, and then check again.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()

@@ -180,8 +180,8 @@ impl Report {
         Ok(report)
     }
 
-    /// Tells what the groups have done with one message. The errors of workers may quote the message, so the user must
-    /// be allowed to read it.
+    /// Reports what the groups have done with one message. The user needs the right to read `topic`, because the
+    /// workers' errors may quote the message.
     pub async fn life(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
         let life = self.0.broker.serving()?.life(topic, offset).await;
         self.0.check_reader(topic)?;

@@ -207,8 +207,8 @@ fn lacks_result(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
 }
 
-/// Copies the id, the name and the result or error from `job` into `child`. The two can have different states if the
-/// child was retried after its join had completed.
+/// Copies the id, the name and the result or error from `job` into `child`. `job.state` can differ from `child.state`
+/// if the child was retried after its join had completed.
 fn complete(child: &mut ChildJob, job: JobRecord) {
     (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
     if child.state != JobStatus::Done {

@@ -222,7 +222,8 @@ impl State {
         let lead_ms = topic.lead_ms(self.streams.time.downtime_ms);
         let is_ended =
             |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
-        // Decide for each offset whether its record can be deleted. `None` leaves the decision to the topic's cursor.
+        // Build `(offset, verdict)` pairs, where the verdict says whether the record can be deleted now. The verdict is
+        // `None` if the record is too young or `work` is used up. The topic's cursor then checks the record later.
         let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
             let decides = work.0 > 0 && self.is_old(name, topic, offset, lead_ms);
             (offset, decides.then(|| !self.keeps(name, offset, by, work)))

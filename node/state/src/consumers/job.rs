@@ -89,8 +89,8 @@ pub(crate) enum Place {
     Parked,
     /// Due for redelivery, and waiting for its lane's turn.
     Due,
-    /// Running without a holder while other jobs wait for the attempt to end. The consumer therefore wakes at the job's
-    /// deadline.
+    /// The job runs without a holder, and other jobs wait for its attempt to end. The consumer must therefore wake at
+    /// this job's deadline.
     Watched,
 }
 
@@ -104,7 +104,8 @@ pub(crate) struct Pending {
     pub place: Place,
     /// The delivery number that a receipt must carry to be accepted, or 0 if no receipt is valid.
     pub delivery: u64,
-    /// The number of the last holder. It is 0 before the first delivery, and always in a NATS consumer.
+    /// The number that identifies the job's last holder. It is 0 before the first delivery. In a NATS consumer, it is
+    /// always 0.
     pub holder: u64,
     /// Why the last delivery failed.
     pub failure: Option<Failure>,
@@ -169,8 +170,9 @@ impl Pending {
             || (self.place == Place::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 
-    /// Returns whether the job accepts a worker's answer. It does not if it is rejected, parked, or redriven and not
-    /// yet delivered: a late acknowledgement by offset would undo these decisions.
+    /// Returns whether the job accepts a worker's answer. False for a rejected job, a parked job, and a redriven job
+    /// that is not delivered yet. Otherwise, a late acknowledgement by offset would undo the rejection, parking or
+    /// redrive.
     pub(crate) fn is_open(&self) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0;
         self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen

@@ -18,7 +18,7 @@ pub struct SegmentTables {
 /// The result of [`crate::State::note`], which looks up the [`EntryNote`] of a log entry.
 #[derive(Clone, Debug)]
 pub enum NoteAt {
-    /// The note itself.
+    /// The entry's `EntryNote`, found in memory.
     Here(EntryNote),
     /// The note is in the tables of this sealed segment.
     IndexSegment(SegmentTables),

@@ -14,7 +14,8 @@ use crate::shift::Shift;
 #[derive(Debug)]
 pub(crate) struct Packed {
     pub slot: Slot,
-    /// The card without its notes. Its hashes of the unique name and the key are converted to register number 0.
+    /// The card without its notes. The hashes of its unique name and key depend on the register's number, so they are
+    /// stored here as if that number were 0.
     pub card: Card,
     /// The text of each label.
     texts: Vec<Option<String>>,

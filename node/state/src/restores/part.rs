@@ -22,7 +22,8 @@ use crate::{
 /// the topic while it matches this stamp.
 pub(crate) type Stamp = (u64, u64);
 
-/// Returns whether a topic has got no record since its stamp was taken.
+/// Returns whether `topic` still matches `stamp`: it has no new record and was not recreated. False if `stamp` is
+/// `None`.
 pub(crate) fn has_stamp(topic: &Topic, stamp: Option<Stamp>) -> bool {
     stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
@@ -77,7 +78,8 @@ pub(crate) enum Part {
     /// A piece of the encoded [`Opening`], which can be larger than an entry.
     Stage(Bytes),
     Open,
-    /// Releases the chore of the join with this id. Chores are held until the groups are restored.
+    /// Resumes the remaining work (the `Chore`) of the join with this id. That work is paused until the groups are
+    /// restored.
     Chore(u64),
     /// Delayed messages come after `Open`, because they may be due at once.
     Delayed {
@@ -123,7 +125,7 @@ pub(crate) struct Opening {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub key: Key,
-    /// Whether the dead-letter offsets that the group stores refer to the restored dead-letter topic.
+    /// Whether the group's saved offsets of dead letters are valid in the restored dead-letter topic.
     pub has_letters: bool,
     /// The group's state, encoded as in a snapshot, but without its pending jobs and locks.
     pub bytes: Bytes,

@@ -54,7 +54,8 @@ impl Streams {
         true
     }
 
-    /// Deletes a message unless a schedule or a consumer needs it. See [`Consumers::need`] for `after`.
+    /// Deletes the message at `offset` unless a schedule or a consumer needs it. The check of the consumers starts
+    /// behind the consumer named `after`. Pass `None` for a new message (see [`Consumers::need`]).
     pub(crate) fn delete_if_unwanted(
         &mut self,
         (name, offset): (&Arc<str>, u64),

@@ -19,7 +19,8 @@ pub struct Row<'a> {
     pub clock_ms: u64,
     /// The time to live, or 0 if the record has none.
     pub ttl_ms: u64,
-    /// See [`wiber_protocol::record::Record::stored_bytes`].
+    /// The record's size as it counts for the topic's `max_bytes`, see
+    /// [`wiber_protocol::record::Record::stored_bytes`].
     pub bytes: u32,
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,

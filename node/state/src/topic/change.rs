@@ -28,16 +28,17 @@ pub(crate) struct Arrival {
     /// The first log index of the growing segment.
     pub segment: u64,
     pub clock_ms: u64,
-    /// The cluster's downtime before the record.
+    /// The cluster's total downtime up to the record's arrival.
     pub downtime_ms: u64,
     /// Whether `downtime_ms` may be corrected later.
     pub is_unsure: bool,
     /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `FEWEST_STEPS`
     /// old rows or spans to make room.
     pub is_out_of_work: bool,
-    /// Whether the caller deletes the older records of a tombstone's key.
+    /// For a tombstone: whether the caller itself deletes the older records with the same key.
     pub sweeps_key: bool,
-    /// See [`Row::is_light`].
+    /// Whether the record's row is light. Light rows with the same key count only once for the limit of tracked records
+    /// (see [`Row::is_light`]).
     pub is_light: bool,
     /// For an imported record, its age on the source server.
     pub age_ms: u64,
@@ -87,7 +88,7 @@ impl Topic {
         is_first
     }
 
-    /// Like [`Self::add`], for a record that is deleted at once.
+    /// Uses up the next offset without storing a record. The return value is the same as for [`Self::add`].
     pub(crate) fn add_gap(&mut self, log_index: u64) -> bool {
         let is_first = self.take_offset(log_index);
         self.remove_all(&[]);
@@ -188,7 +189,7 @@ impl Topic {
         self.span_bytes += u64::from(span.bytes);
     }
 
-    /// Returns the oldest records: the first span, or the first row in the form of a span.
+    /// Returns the span or row with the lowest offset. A row is returned as a span of one record.
     pub(super) fn oldest(&self) -> Option<Span> {
         let row = self.table().and_then(Table::first).map(|row| Span {
             first: row.offset,
@@ -202,7 +203,8 @@ impl Topic {
             .min_by_key(|span| span.first)
     }
 
-    /// Returns the records and bytes that must be deleted because of `max_records` and `max_bytes`.
+    /// Returns `(records, bytes)` by which the topic exceeds `max_records` and `max_bytes`. Returns `None` if nothing
+    /// must be deleted.
     pub(super) fn excess(&self) -> Option<(u64, u64)> {
         let bounds = self.settings().filter(|bounds| bounds.discard == Discard::Old)?;
         let records = bounds
@@ -212,8 +214,9 @@ impl Topic {
         (records > 0 || bytes > 0).then_some((records, bytes))
     }
 
-    /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are met.
-    /// Also returns false while a lower `keep_per_key` is being applied, because that may free enough.
+    /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are
+    /// already met. Also returns false while a sweep enforces a lowered `keep_per_key`, because that sweep may delete
+    /// enough records.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;
@@ -294,8 +297,8 @@ impl Topic {
         self.repeat(STEPS_AT_ONCE, Self::enforce_next);
     }
 
-    /// Removes the settings, so that the cluster's retention applies again. Deletes the records up to the log entry
-    /// `expired`, which retention has already passed.
+    /// Removes the topic's own settings, so that the cluster's retention applies again. `expired` is the last log entry
+    /// that the cluster's retention has expired. The topic's records up to that entry are deleted now.
     pub(crate) fn follow_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {
@@ -328,7 +331,8 @@ impl Topic {
         table
     }
 
-    /// Deletes one record. Returns false if it is not stored, or if it is untracked and not the oldest record.
+    /// Deletes the record at `offset`, and returns whether it was deleted. A record in a span can be deleted only if it
+    /// is the topic's oldest record.
     pub(crate) fn remove(&mut self, offset: u64) -> bool {
         if let Some(table) = self.table_mut().filter(|table| table.get(offset).is_some()) {
             return table.remove(offset).is_some();
@@ -340,7 +344,7 @@ impl Topic {
         is_oldest
     }
 
-    /// Returns the offsets that were deleted from the middle since the last call.
+    /// Returns the offsets of the records that were deleted from the middle of the topic since the last call.
     pub(crate) fn take_dropped(&mut self) -> Vec<u64> {
         self.table_mut()
             .map(|table| std::mem::take(&mut table.dropped))

@@ -25,7 +25,8 @@ pub trait NatsPort: Send + Sync {
     /// Sends an advisory to the subscribers of its subject.
     fn advise(&self, subject: &str, body: &[u8]);
 
-    /// Publishes the copy of a stored message. `message` begins with the headers.
+    /// Republishes a stored message on `subject`. The first `header_bytes` of `message` are the headers, and the rest
+    /// is the body.
     fn republish(&self, subject: &str, header_bytes: usize, message: &[u8]);
 
     /// Notes that streams or consumers have changed.
@@ -45,16 +46,18 @@ pub trait Receivers: Any + Send + Sync {
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_>;
 
-    /// Returns how many of `offers` the first `added` pulls would accept. If the first offer is too large for all of
-    /// those pulls, ends them.
+    /// Returns how many of `offers` the first `added` pulls would accept. If the first offer is too large for every one
+    /// of these pulls, this method ends the pulls.
     fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
 
-    /// Sends `offers` in order to the first `added` pulls, until these take no more. Returns how many were sent.
+    /// Sends `offers` in order to the first `added` pulls, until those pulls are full. Returns how many offers were
+    /// sent.
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
 
-    /// Answers "no messages" to the no-wait pulls among the first `added` pulls. Only the first `current_for` pulls may
-    /// get that answer, because this node's state may be too old for later pulls. Returns false if a pull must wait for
-    /// a newer state.
+    /// Answers "no messages" to the no-wait pulls among the first `added` pulls.
+    ///
+    /// This node's state is known to be recent enough only for the first `current_for` pulls, so later pulls get no
+    /// answer yet. Returns false if a pull must wait for a newer state.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
     /// Watches the pull `serial`, and notifies [`NatsConsumer::demand_signal`] whenever that pull may have lost its
@@ -99,7 +102,7 @@ pub struct Wants {
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
-    /// Whether all pulls only ask if there is a message.
+    /// Whether all pulls are newly arrived no-wait pulls, which only check whether a message is available now.
     pub only_look: bool,
     pub first: FirstPull,
 }
@@ -117,7 +120,7 @@ pub struct FirstPull {
 pub struct Offer<'a> {
     pub record: &'a Record,
     pub grant: Grant,
-    /// See [`wiber_state::Consumer::receipt_id`].
+    /// The id that the consumer's receipts carry, see [`wiber_state::Consumer::receipt_id`].
     pub receipt_id: u64,
     /// The number of new messages after this one.
     pub remaining: u64,

@@ -17,8 +17,10 @@ const STEP_JOBS: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
-    /// Returns `Some((queue, has_news))` if the declaration would change none of the queue's settings. A queue also
-    /// remembers which values the application's code has declared, and `has_news` says that those would change.
+    /// Returns `Some((queue, has_news))` if the queue exists and already has the declared settings.
+    ///
+    /// Apart from its settings, a queue remembers the values that the application last declared. `has_news` is true if
+    /// this declaration would change those remembered values.
     pub(crate) fn declared(
         &self,
         name: &str,
@@ -44,7 +46,8 @@ impl Requests<'_> {
         by: Option<Declarer>,
     ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
-        // Use `DeclareBy` only if the log already has format 5, because a declaration must not trigger that switch.
+        // `DeclareBy` needs log format 5. In an older format, use `Declare`, because declaring a queue must not upgrade
+        // the log to format 5.
         let action = match by.filter(|_| self.broker.has_job_records()) {
             Some(by) => WorkAction::DeclareBy(by, changes),
             None => WorkAction::Declare(changes),
@@ -95,7 +98,8 @@ impl Requests<'_> {
             .await?;
             return Ok(count);
         }
-        // Visit each offset below the present end only once, so that the request ends even if jobs keep failing or arriving.
+        // Make a single pass that stops at the topic's current end. Otherwise, the request might never finish while
+        // jobs keep failing or arriving.
         let end = replica.state.read().topics.next_offset(&key.topic);
         let (mut count, mut next) = (0, Some(0));
         while let Some(first) = next {
@@ -121,8 +125,8 @@ impl Requests<'_> {
         Ok(count)
     }
 
-    /// Cancels jobs, and returns how many were cancelled. Selected jobs that are dead are dropped. For a key, that is
-    /// the dead job which parks the key.
+    /// Cancels `jobs`, and returns how many were cancelled. Cancelling a dead job drops its dead letter. Cancelling by
+    /// key also drops the dead letter that parks the key.
     pub(crate) async fn cancel_jobs(
         &self,
         replica: &Replica,

@@ -63,15 +63,17 @@ pub enum ChangeError {
     NoMajority,
 }
 
-/// The change that this leader is doing for an operator, as long as there is a request for it. Clones share it.
+/// The membership change that this leader is carrying out for an operator. It is cleared when its last request ends.
+/// Clones share the value.
 #[derive(Clone, Default)]
 pub(crate) struct CurrentRequest(Arc<Mutex<Weak<OpenChange>>>);
 
-/// A change with an open request. All requests for the same change share it.
+/// A membership change for which at least one request is waiting. All requests for the same change share this value.
 struct OpenChange {
     requested: Requested,
     since: Instant,
-    /// Whether this change removes the node for which an earlier change waited. Then the node need not be a member.
+    /// Whether this removal cancels an earlier change that was waiting for the same node to join. If so, the removal is
+    /// valid even if the node is not a member.
     cancels_wait: bool,
     /// The change that has taken the place of this one.
     replaced_by: Mutex<Option<Change>>,
@@ -294,7 +296,7 @@ impl Operator {
             }
             Ok(Step::HandOver) => {
                 *is_begun = true;
-                // After a timeout, this node still leads and tries again.
+                // Ignore a timeout of the handover. This node then remains the leader and repeats the step.
                 drop(timeout(timings.handover, hand_over(replica, &self.names)).await);
                 let reason = "no other voter took over leadership from this node, which is to be removed";
                 Ok(Progress::Blocked(reason.to_owned(), OBSTACLE_TIMEOUT))
@@ -313,7 +315,8 @@ impl Operator {
             Err(Refusal::AlreadyMember(reason) | Refusal::SimilarName(reason)) => {
                 Err(ChangeError::Refused(reason))
             }
-            // A new leader has not heard from all members yet, so it must not refuse the change at once.
+            // Wait instead of refusing at once. The change may only look unsafe because a new leader has not heard from
+            // all members yet.
             Err(Refusal::Unsafe(reason)) => Ok(Progress::Blocked(reason, timings.member_silence * 2)),
         }
     }

@@ -73,8 +73,8 @@ impl OtherClusters {
         covered * 2 > self.configured.len()
     }
 
-    /// Returns links to the other nodes in `cluster.yaml`. Returns none if no check is needed, because this cluster has
-    /// a leader and most of the configured nodes.
+    /// Returns links to the other nodes in `cluster.yaml`. Returns an empty list if this cluster has a leader and
+    /// contains most of the configured nodes, because no check is needed then.
     fn links(&self) -> Vec<Link> {
         let is_led = || self.replica.hears_leader() || matches!(self.replica.leader(), Leader::Own { .. });
         if self.is_most_of_config() && is_led() {
@@ -91,7 +91,8 @@ impl OtherClusters {
         let found = links.iter().filter_map(|link| {
             let connected = link.connected()?;
             let hello = connected.hello.as_ref()?;
-            // A member belongs to this cluster even if its hello names none: it may have joined after it connected.
+            // Count a member as part of this cluster even if its `Hello` names no cluster. It may have joined after it
+            // connected.
             let is_member = self
                 .replica
                 .raft
@@ -119,8 +120,8 @@ impl OtherClusters {
     }
 }
 
-/// Returns why a node of the cluster `own` must not take part. `found` contains the names and clusters of the other nodes
-/// in `cluster.yaml` that answer.
+/// Returns why this node must go out of service, if another cluster has at least as many nodes as its cluster `own`.
+/// `found` has `(name, cluster)` for each other node in `cluster.yaml` that answers.
 fn objection(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
     let mut names: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
     for (name, cluster) in found {

@@ -39,7 +39,8 @@ use crate::{
 
 pub(crate) use incoming::Incoming;
 
-/// Timeout for the answer of a process that seems to use the same data folder as another one.
+/// If two processes claim the same Raft id, this node asks the earlier process whether it still runs. This is the
+/// timeout for the answer.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The parts of the node that are needed to answer requests of other nodes.
@@ -227,7 +228,8 @@ impl Handlers {
             }
             return Ok(Response::Snapshot(chunk.vote));
         };
-        // Frames have no checksum, and a damaged snapshot would stop the engine.
+        // Verify the snapshot before installing it. Network frames have no checksum, and a damaged snapshot would stop
+        // the Raft engine.
         let verify = move || {
             let whole = whole.freeze();
             wiber_state::Snapshot::checkpoint_of(&whole).map(|_| whole)
@@ -254,7 +256,8 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
         }
     };
     let reserved = reserve().await;
-    // Do not borrow from an intact reserve that is too small for the snapshot. Other programs could take the freed space.
+    // If there was no room, try again with space borrowed from the disk reserve. But leave an intact reserve alone if
+    // it is too small for the snapshot anyway, because other programs could take the released space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;
@@ -271,7 +274,7 @@ async fn other_process(replica: &Replica, hello: &Hello) -> Option<Member> {
     if known.raft_id != hello.raft_id || known.run == hello.run {
         return None;
     }
-    // The known process may have ended a moment ago, so ask it.
+    // Ask the known process whether it still runs, because it may have ended a moment ago.
     let asked = Request::Hello(replica.links.hello());
     match link.call(asked, None, HELLO_TIMEOUT).await {
         Ok(Response::Hello(answer)) if answer.run == known.run => Some(connected.address.clone()),
@@ -290,7 +293,7 @@ pub(crate) fn forward(
     let result = replica.get().and_then(|replica| {
         let mut batch = Batch::decode(forward.records).ok()?;
         for record in &mut batch.records {
-            // A Lamport time that is far too high would raise the log's Lamport time permanently.
+            // Reset an implausibly high Lamport time, which would otherwise raise the log's Lamport time permanently.
             if !lamport.is_plausible(record.lamport) {
                 record.lamport = 0;
             }
@@ -319,8 +322,8 @@ pub(crate) fn forward(
     }
 }
 
-/// Stores a request that the member `from` has sent in advance, and returns whether it was kept. `None` if the request
-/// is invalid or `from` is not a member.
+/// Stores an advance request from the member `from`: a request for a NATS consumer's next messages before they exist
+/// (see `write/advances.rs`). Returns whether it was stored, or `None` if it is invalid or `from` is not a member.
 fn keep_advance(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
     let record = Batch::decode(request.records).ok()?.records.pop()?;
     let link = replica

@@ -29,8 +29,8 @@ pub(crate) async fn run(files: Arc<Files>) {
         }
         // End the pass at the log's current end, because a pass that included new entries might never finish.
         let end = log.flushed_index().map_or(0, |last| last + 1);
-        // Begin at a random segment. A start does not check old segments, so with a fixed beginning, a node that restarts
-        // often would never check some of them.
+        // Begin each pass at a random segment. Otherwise, a node that restarts often would never reach some segments,
+        // and opening the log does not check old segments either.
         let first = log
             .segments()
             .choose(&mut runtime::rng())

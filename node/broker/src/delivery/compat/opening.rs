@@ -73,7 +73,7 @@ pub(crate) async fn open(
         if outcomes == [PublishOutcome::TooManyGroups] {
             return Err(GroupRefusal::Refused(PublishOutcome::TooManyGroups));
         }
-        // Another member may have changed or deleted the group, so check it again.
+        // Loop to check the group again, because another member may have changed or deleted it.
     }
     Ok(())
 }

@@ -52,7 +52,8 @@ impl TopicCursor {
         }
     }
 
-    /// Lets the first read succeed even if the oldest records are deleted before it.
+    /// Makes the first read start at the oldest stored record, instead of failing, if the cursor's offset is deleted by
+    /// then.
     pub(in crate::read) fn follow_start(&mut self) {
         self.follows_start = true;
     }
@@ -143,8 +144,8 @@ impl TopicCursor {
         Query {
             limit: PAGE_RECORDS as u64,
             keys: self.keys.as_ref().map(|followed| &followed.keys),
-            // A cursor at offset 1 need not check for a recreated topic, because offset 1 is right for the new topic
-            // too.
+            // `created_index` lets the read detect that the topic was deleted and created again. Omit it at offset 1,
+            // which is also the right position in the new topic.
             created_index: self.created_index.filter(|_| self.next > 1),
             ..Query::new(&self.topic, start(self.next))
         }
@@ -152,7 +153,8 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // At offset 1, `created_index` may belong to an earlier topic of this name (see `query`), so forget it.
+        // A cursor at offset 1 does not check whether its topic was recreated (see `query`). Its `created_index` may
+        // therefore be outdated, so clear it before moving on.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }

@@ -13,8 +13,8 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{read::standing::Finding, replica::Replica};
 
-/// A successful check is valid for this multiple of [`crate::Timings::read_index`]. A node that fails every
-/// check for as long sends its clients away.
+/// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If all checks fail for the
+/// same period, the node sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
 
 #[derive(Default)]
@@ -31,7 +31,8 @@ pub struct Standing {
     /// Whether the last check failed to confirm that this node is current.
     is_unfit: watch::Sender<bool>,
     known: Mutex<Known>,
-    /// Why this node refuses NATS clients. Each connected client holds a receiver.
+    /// Why this node refuses NATS clients, or `None` while it serves them. Each client's connection watches this
+    /// channel.
     refusal: watch::Sender<Option<&'static str>>,
     has_client: Notify,
 }
@@ -116,8 +117,8 @@ impl Standing {
     }
 }
 
-/// Returns whether clients can find a working NATS port elsewhere. That is so if the leader has a port, or if the other
-/// voters without a port are too few to form a majority.
+/// Returns whether clients can find a working NATS port on another node. True if the leader has a NATS port. Also true
+/// if every majority of voters that excludes this node contains a node with a NATS port.
 fn is_served_elsewhere(replica: &Replica, leader: &str, has_port: impl Fn(&str) -> bool) -> bool {
     let voters = replica.voters();
     let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));

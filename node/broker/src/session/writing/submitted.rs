@@ -39,8 +39,8 @@ impl Session {
                 count_many(&counters.forwarded, named.len());
                 let topics = named.iter().map(|(topic, _)| topic);
                 self.memory.own_writes.remember(topics.zip(outcomes));
-                // If a job was dropped as a duplicate, the answer needs the id of the existing job. Catch up if this
-                // node does not know that job yet.
+                // If a job was dropped as a duplicate, the answer needs the id of the existing job. If this node does
+                // not know that job yet, wait until it has applied the session's changes.
                 let lacks_kept = named.iter().zip(outcomes).any(|((topic, _), outcome)| matches!(outcome, PublishOutcome::Job(JobOutcome::Kept { serial }) if self.id_of(topic, *serial).is_none()));
                 if lacks_kept && let Some(replica) = self.broker.replica() {
                     Box::pin(self.memory.own_writes.await_changes(&replica)).await;
@@ -71,8 +71,8 @@ impl Session {
                 _ => {}
             }
         }
-        // Deliveries to many subscribers can exhaust the trace's rate limit. Answers to followed publishes are rare, so they
-        // bypass it.
+        // A followed publish (one whose every step is traced) bypasses the trace's rate limit. Such publishes are rare,
+        // and deliveries to many subscribers could otherwise use up the limit.
         if is_followed || trace.allow_local(EventKind::Deliver) {
             trace.local(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();

@@ -9,8 +9,8 @@ use wiber_protocol::{
 use super::LogFormat;
 
 impl LogFormat {
-    /// Returns the limits that apply to publishers, and their usage. The limits of format 1 are reported only while a
-    /// member prevents the switch to format 2.
+    /// Returns the limits that apply to publishers, and their usage. A log in format 1 already reports the limits of
+    /// format 2, unless a member prevents the switch to format 2.
     pub(crate) fn limits(&self) -> LimitsStatus {
         let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
         let state = self.state.read();
@@ -32,7 +32,8 @@ impl LogFormat {
         }
     }
 
-    /// Returns the use of `limits.max_ended_jobs`, if the log has that limit. Reaching it is normal, so it has no warning.
+    /// Returns the number of ended jobs and their limit, `limits.max_ended_jobs`. Returns `None` if the log format is
+    /// too old for that limit. Reaching the limit is normal and causes no warning.
     pub(crate) fn ended_jobs(&self) -> Option<LimitUse> {
         let state = self.state.read();
         (state.log_format() >= JOBS_FORMAT).then(|| LimitUse {
@@ -44,7 +45,8 @@ impl LogFormat {
     /// Returns the name of each limit that is nearly reached, with a warning. Also warns if the log's format exceeds
     /// the one that `PIN_VARIABLE` allows.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
-        // The format can exceed the pin if a leader switched before it learnt of the pin.
+        // `pin` is the highest log format that this node's operator allows. The log can have a higher format if the
+        // leader switched before it learnt of the pin.
         let (format, pin) = (self.current(), self.local.max_format.format);
         let passed = (format > pin).then(|| {
             format!("the cluster has log format {format}, but {PIN_VARIABLE} is {pin}: remove the variable before the next start")

@@ -132,7 +132,7 @@ impl Consumers {
                 self.touch(topic);
                 true
             }),
-            // This request comes from a member that began to join just before the switch to log format 3.
+            // Still accept the old `Create` action. A member may have sent it just before the switch to log format 3.
             GroupAction::Create {
                 next_offset,
                 settings,
@@ -142,7 +142,8 @@ impl Consumers {
                     refusal => refusal,
                 };
             }
-            // The other actions come from a coordinator that has not noticed the switch to log format 3 yet.
+            // Refuse all other actions. They come from a group coordinator of the older log formats that has not
+            // noticed the switch to format 3 yet.
             _ => Some(false),
         };
         match is_changed {

@@ -121,7 +121,8 @@ impl Consumer {
         group
     }
 
-    /// Returns whether the `new` definition would change more pending records than one entry may.
+    /// Returns whether switching to the definition `new` would affect too many pending jobs for one log entry (see
+    /// `most_reworked`).
     pub(crate) fn reworks_too_many(&self, new: &ConsumerDefinition) -> bool {
         self.era.counts_jobs()
             && self.pending().len() > most_reworked()

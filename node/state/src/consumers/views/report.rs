@@ -56,7 +56,8 @@ impl Consumer {
         self.holders.members().map(|(_, member)| member)
     }
 
-    /// Returns the number of members. Without members, returns 1 if a worker has pulled within the last two timeouts.
+    /// Returns the number of workers, which is the number of members. A group without members counts as having one
+    /// worker if it had a pull within twice its acknowledgement timeout.
     pub fn workers(&self, now_ms: u64) -> u64 {
         (self.holders.member_count() as u64).max(self.pulled_until_ms(now_ms).is_some().into())
     }
@@ -114,8 +115,8 @@ impl Consumer {
         !self.pending().waiting(Wait::Alone).is_empty()
     }
 
-    /// Returns whether members hold jobs while the group has seen no recent pull. A waiting pull must then commit a
-    /// request, so that the group can give it the jobs of a hung member.
+    /// Returns whether members hold jobs and the group has seen no recent pull. The group then does not know that a
+    /// pull could take over the jobs of a hung member. So a waiting pull must commit a request to make itself known.
     pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -170,8 +171,8 @@ impl Consumer {
         ranges
     }
 
-    /// Describes the consumer without its members. Ignores the records from the consumer's position on, which `line`
-    /// adds.
+    /// Describes the consumer without its members, counting only the records before the consumer's position. The method
+    /// `line` also counts the later records.
     pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.passed_records(source);

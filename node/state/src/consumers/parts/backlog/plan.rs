@@ -24,14 +24,16 @@ pub struct Plan {
     pub abandoned: Vec<u64>,
     /// The consumer has no new record below this offset.
     pub skip_to: u64,
-    /// Whether the search stopped at [`super::plan_steps`]. The next plan continues it.
+    /// Whether the search stopped at its limit of visited records ([`super::plan_steps`]). The next plan continues the
+    /// search.
     pub is_unfinished: bool,
     /// Whether the search reached the end of the topic.
     pub is_at_end: bool,
-    /// Whether this plan must be applied before the search can continue. [`Self::skip_to`] cannot skip a cancelled job, or
-    /// the records of a locked key, which may become free meanwhile.
+    /// Whether this plan must be applied before the search can continue. This is needed when the search meets a
+    /// cancelled job or a locked key, because [`Self::skip_to`] must not move past either. A locked key may be unlocked
+    /// before the next plan.
     pub(crate) must_apply: bool,
-    /// The free keys whose passed records are deleted.
+    /// The unlocked keys that have nothing left to deliver, because their waiting records were deleted.
     emptied: Vec<Arc<str>>,
     /// Maps each locked key that the search has passed to the offset of its first passed record.
     passed: BTreeMap<Arc<str>, u64>,
@@ -153,7 +155,7 @@ impl Backlog {
         }
     }
 
-    /// Removes the locks of the free keys for which `plan` has found no waiting record.
+    /// Releases the keys in `plan.emptied`, which have no waiting record left.
     pub(crate) fn release_emptied(&mut self, plan: &Plan, source: Source<'_>) {
         for key in &plan.emptied {
             self.release_key(key, source);
