@@ -102,7 +102,7 @@ pub struct Wants {
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
-    /// Whether all pulls are newly arrived no-wait pulls, which only check whether a message is available now.
+    /// Whether all pulls are no-wait pulls that have got no message yet. They only check whether one is available.
     pub only_look: bool,
     pub first: FirstPull,
 }
