@@ -44,7 +44,7 @@ impl From<ReadIndexError> for AccessError {
 /// Why a request about a group failed.
 pub enum GroupRefusal {
     Access(AccessError),
-    /// The client should turn to the leader, which has this address.
+    /// The client should send the request to this member, which is the leader.
     Elsewhere(Member),
     NotLeader,
     NoRoom,

@@ -23,7 +23,7 @@ pub struct Timings {
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
-    /// How long a voter waits for the result of an election, its own or another voter's.
+    /// How long a voter waits for the result of an election, no matter which node is the candidate.
     pub election: Duration,
     /// How long a leader waits for another node to take over leadership.
     pub handover: Duration,
@@ -33,7 +33,8 @@ pub struct Timings {
     pub subscription_start: Duration,
     /// If the checks of `/readyz` take longer than this, the node is reported as not ready.
     pub ready: Duration,
-    /// A disk hangs when the log has waited this long for a flush. After half the time, the node is not ready.
+    /// The disk counts as hung once the log has waited this long for a flush. After half this time, the node already
+    /// reports that it is not ready.
     pub disk_hang: Duration,
     /// Timeout for opening a connection to another node.
     pub connect: Duration,
@@ -47,10 +48,11 @@ pub struct Timings {
     pub append: Duration,
     /// How long forwarded records wait if this node is not connected to the leader yet.
     pub forward_connect: Duration,
-    /// How long forwarded records still wait for the old leader's answer after a new term has begun.
+    /// After a new term begins, a node waits this long for the old leader to answer the records already forwarded to
+    /// it.
     pub forward_late_answer: Duration,
-    /// A member that has not answered the leader for this time counts as failed. The time must exceed a heartbeat
-    /// interval plus a round trip, because an answer's age counts from the request.
+    /// A member that has not answered the leader for this time counts as failed. The silence is measured from when the
+    /// last answered request was sent, so the time must exceed a heartbeat interval plus a round trip.
     pub member_silence: Duration,
     /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
     /// itself normally ends sooner.
@@ -147,8 +149,8 @@ impl Timings {
         round_trip >= self.heartbeat * 3 / 4
     }
 
-    /// Returns whether flushes that usually take `flush` are too slow for elections: the candidate and the voters flush
-    /// one after the other, within the shortest election timeout.
+    /// Returns whether the typical flush time `flush` is too long for elections. Two flushes must fit into the shortest
+    /// election timeout: first the candidate's, then a voter's.
     pub(crate) fn is_slow(&self, flush: Duration) -> bool {
         flush >= self.election_timeout_min / 2
     }

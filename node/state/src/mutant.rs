@@ -25,7 +25,7 @@ pub enum Mutant {
     SnapshotAtLastApplied,
     /// The leader computes the age of records from its wall clock, which can jump.
     AgeByWallClock,
-    /// The leader deletes records by the retention in its own file.
+    /// The leader deletes records by the retention in its own `cluster.yaml`, instead of the agreed retention.
     RetentionOfOwnFile,
     /// The error bound of cluster time is reported ten times too small.
     BoundTooSmall,
@@ -167,7 +167,7 @@ pub enum Mutant {
     PriorityIgnored,
     /// A failed attempt is missing from the job's record.
     RecordMissesFailure,
-    /// The figures by name leave out the failed attempts.
+    /// The statistics per job name omit the failed attempts.
     FiguresMissFailure,
     /// A job that replaces a running job starts before the running job has ended.
     SuccessorNotHeld,
@@ -175,7 +175,7 @@ pub enum Mutant {
     SuccessorNeverDue,
     /// A program's first use of a queue overwrites the operator's settings with those in the program's code.
     StartUndoesOperator,
-    /// A job that has died in a crash is offered to the next worker at once.
+    /// A worker's claim to report a crashed job expires at once, so a second worker can claim the same crash.
     CrashClaimedTwice,
     /// The delivery of a job does not say that it has steps, so they run again.
     StepsNotAnnounced,

@@ -1,6 +1,8 @@
-//! The topics that are being brought back from a backup. `export.rs` makes the records for that, and `apply/restore.rs` applies them.
+//! Tracks the topics that are being restored from a backup. `export.rs` creates the records of a restore, and
+//! `apply/restore.rs` applies them.
 //!
-//! A restore takes many entries. Its topics refuse all other writes meanwhile, and deleting one of them deletes them all.
+//! A restore takes many log entries. Until it ends, its topics refuse all other writes. Deleting one topic of an
+//! unfinished restore deletes all topics of that restore.
 
 mod part;
 
@@ -39,11 +41,11 @@ pub(crate) struct Restore {
     /// The first topic that the user has asked for.
     pub name: Arc<str>,
     pub begun: Begun,
-    /// The number of the next record.
+    /// The sequence number expected for the restore's next record. A record with a lower number is a repeat.
     pub next: u64,
     /// The topics of the restore. For a queue, the value is the number of its register.
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
-    /// The pieces of the [`Opening`] so far.
+    /// The pieces of the encoded [`Opening`] that have arrived so far.
     pub staged: Vec<Bytes>,
     /// The pending jobs and locks received so far, by group.
     pub pending: BTreeMap<Key, Arriving>,

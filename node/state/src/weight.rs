@@ -13,12 +13,12 @@ pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(share).map_or(bytes, |share| share.min(bytes))
 }
 
-/// Where live records are.
+/// The place in the log where some live records are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Home {
     /// The records have this address. They are in the chunk that covers the address or, without such a chunk, in the
     /// log entry with this index.
     Origin(u64),
-    /// In the index segment that begins at this log entry.
+    /// The records are in the index segment that begins at this log index.
     Segment(u64),
 }

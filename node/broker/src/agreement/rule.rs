@@ -12,14 +12,14 @@ use wiber_protocol::{
     upkeep::{ClusterLimits, Policy},
 };
 
-/// What is known about the file of a member.
+/// What this node knows about a member's `cluster.yaml`.
 #[derive(Clone, Debug)]
 pub(crate) enum Voice {
     Says(Arc<FileSummary>),
     /// The member does not answer, but its last known file had a longer retention than this node's. That file still
     /// counts, so the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
-    /// The member's version is too old to report its file.
+    /// The member's version is too old to report its `cluster.yaml`.
     Older,
     Silent,
 }
@@ -43,15 +43,17 @@ pub(crate) struct Agreed {
     pub lacks_answers: bool,
 }
 
-/// The voters of a cluster with their files.
+/// The input for deciding the cluster's settings: what is known about each voter's `cluster.yaml`.
 pub(crate) struct Poll<'a> {
     /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
     pub sets: Vec<Vec<Voice>>,
     /// This node's file. Voters that are too old to report their files are assumed to have the same limits.
     pub own: &'a FileSummary,
-    /// Whether voters that are too old to report their files count towards the majority that shortens the retention.
+    /// Shortening the retention needs answers from a majority. If this flag is set, a voter counts as having answered
+    /// even if its version is too old to report its file.
     pub counts_older: bool,
-    /// Whether the only voter's file may be older than the log. If so, that file cannot shorten the retention.
+    /// Whether the cluster has a single voter whose `cluster.yaml` may be older than the settings in the log. Such a
+    /// file cannot shorten the retention.
     pub may_be_stale: bool,
 }
 

@@ -32,13 +32,13 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
 /// messages, so that they never queue behind a crowd of large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// A waiting read disconnects no client while the queued output leaves this much memory for reads. In that case, memory
-/// is short only because other reads have reserved it.
+/// The memory that unsent output must leave free for reads. If less is left, a waiting read disconnects stalled
+/// clients. Otherwise the read only waits for other reads to release their reservations.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A client's connection with the output that waits for it.
+/// A client connection that holds unsent output in memory.
 pub trait Holder: Send + Sync {
     /// Returns `(bytes of waiting output, when the client last read)`. Returns `None` if nothing waits.
     fn waiting(&self) -> Option<(usize, Instant)>;
@@ -51,7 +51,8 @@ pub trait Holder: Send + Sync {
 pub struct OutputBudget {
     /// The node's counters. [`Counters::output_bytes`] holds the total size of the waiting output.
     pub counters: Arc<Counters>,
-    /// The memory that is reserved for pages that are being read. Most of it is never used, so it only delays other reads.
+    /// The memory reserved by the page reads in progress. Most reserved memory is never used, so it only delays other
+    /// reads and disconnects no client.
     reserved: AtomicUsize,
     /// The number of bytes that each read reserves.
     read_bytes: AtomicUsize,
@@ -89,7 +90,7 @@ impl OutputBudget {
         self.counters.output_bytes.load(Relaxed)
     }
 
-    /// Counts memory that is in use already, even beyond the limit.
+    /// Adds `bytes` of already allocated memory to the total, even if that exceeds the limit.
     pub fn add(&self, bytes: usize) {
         self.counters.output_bytes.fetch_add(bytes, Relaxed);
     }

@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 
 /// The interval at which [`RunningTime::beat`] must be called.
 pub(crate) const BEAT: Duration = Duration::from_millis(50);
-/// Maximum time that counts between two beats. Timers fire a little late on every machine.
+/// The clock advances by at most this much between two beats. The limit exceeds `BEAT`, because timers always fire a
+/// little late.
 const LONGEST_US: u64 = 70_000;
 
 /// A clock that stands still while this process gets no processor time.
@@ -30,9 +31,9 @@ struct Beat {
 /// A moment from which time is measured, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
-    /// The moment by the monotonic clock.
+    /// The reading of the monotonic clock at this moment.
     pub at_us: u64,
-    /// The moment by [`RunningTime`].
+    /// The reading of [`RunningTime`] at this moment.
     ran_us: u64,
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum Refusal {
     SecondLeader,
     #[error("this node has committed another entry {0}")]
     OtherEntry(u64),
-    /// The two committed logs differ or are not compared yet, for this reason.
+    /// The two nodes' committed logs differ, or have not been compared yet. The text gives the details.
     #[error("{0}")]
     History(String),
     #[error("the first chunk of the snapshot is missing")]

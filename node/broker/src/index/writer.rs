@@ -79,7 +79,8 @@ impl IndexWriter {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
                 }
-                // End the pause early if a cut arrives at the front of the queue, because a cut frees disk space.
+                // Pause before the retry. End the pause early if the next job in the queue becomes a cut, because a cut
+                // frees disk space.
                 let has_new_cut = async {
                     while matches!(job, Job::Cut { .. })
                         || !matches!(self.state.read().index.jobs().1, Some(Job::Cut { .. }))
@@ -89,7 +90,8 @@ impl IndexWriter {
                 };
                 drop(tokio::time::timeout(DISK_FULL_RETRY_INTERVAL, has_new_cut).await);
             }
-            // A damaged snapshot or log entry must first be copied from another node. The repair reports this wait.
+            // Retry later: the damaged snapshot or log entry must first be copied from another node. Log nothing here,
+            // because the repair already reports the wait.
             Err(error) if is_lost_cut(&error) || wiber_storage::is_damage(&error) => {
                 tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
             }

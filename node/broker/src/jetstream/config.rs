@@ -26,7 +26,7 @@ const SECOND: i64 = 1_000_000_000;
 /// The minimum for a stream's `max_age` and `duplicate_window`, and for a consumer's heartbeat interval.
 const SHORTEST_TIME: i64 = SECOND / 10;
 
-/// Parses a request. An empty one has all defaults.
+/// Parses a JSON request. An empty request gives every field its default.
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
     let parsed = match json.trim_ascii() {
         [] | b"null" | b"[]" => Ok(Map::new()),

@@ -97,7 +97,8 @@ impl Raft {
         self.1.clone()
     }
 
-    /// Returns whether the log has an entry or this node has already voted. Then [`Self::initialize`] does nothing.
+    /// Returns whether the log has an entry or this node has already voted. In either case, [`Self::initialize`] does
+    /// nothing.
     pub(crate) async fn is_initialized(&self) -> Result<bool, EngineError> {
         self.0.is_initialized().await.map_err(EngineError::new)
     }
@@ -244,8 +245,8 @@ impl Raft {
         purged.map(|()| true).map_err(EngineError::new)
     }
 
-    /// Makes the engine look again at a [`Self::purge`] that it has put off. A leader puts a purge off while it sends the
-    /// entries to a follower, and forgets the purge if it loses leadership meanwhile.
+    /// Makes the engine retry a postponed [`Self::purge`]. A leader postpones a purge while it sends the affected
+    /// entries to a follower. If it loses leadership meanwhile, the engine forgets the purge.
     pub(crate) async fn resume_purge(&self, at: LogId) -> Result<(), EngineError> {
         let snapshot = self.0.metrics().borrow_watched().snapshot.map(|last| last.index);
         if snapshot != Some(at.index) {

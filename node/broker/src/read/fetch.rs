@@ -60,10 +60,10 @@ pub enum FetchError {
     Io(#[from] io::Error),
 }
 
-/// What a read does when a file does not have the records.
+/// What a read does when it finds a file damaged or missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnDamage {
-    /// It waits a moment for a repair or a snapshot.
+    /// The read waits briefly for a repair or a snapshot.
     AwaitRepair,
     Fail,
 }
@@ -121,8 +121,9 @@ impl Replica {
         })
     }
 
-    /// Reads selected records until they reach `max_bytes`, and returns them with the unread rest. Stops before a record
-    /// that was deleted after the selection and has left the log. The caller must then select again.
+    /// Reads the records of `selection`, up to about `max_bytes`. Returns `(records, unread rest of the selection)`.
+    /// Stops early if a selected record was deleted and removed from the log meanwhile. The caller must then select
+    /// again.
     pub(crate) async fn read_selected(
         &self,
         topic: &str,
@@ -222,8 +223,8 @@ impl Replica {
         self.unless_cut(first_index, read).await
     }
 
-    /// Returns `None` if a read failed because a cut has deleted the entry `first_index`, or because of damage that is
-    /// repaired now. The caller must then look its records up again.
+    /// Passes on the result `read`, but turns two errors into `Ok(None)`: a cut has deleted the entry `first_index`, or
+    /// the read hit damage that is now repaired. After `None`, the caller must look up its records again.
     async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
@@ -247,7 +248,7 @@ impl Replica {
     async fn await_state(&self, condition: impl Fn(&State) -> bool) -> bool {
         let mut applied = self.watermarks.applied();
         let satisfied = applied.wait_for(|_| condition(&self.state.read()));
-        // This wait is rare. The box keeps its timer out of the memory of every subscription.
+        // Box this rare wait, so that its timer does not enlarge the future of every subscription.
         Box::pin(timeout(SNAPSHOT_TIMEOUT, satisfied)).await.is_ok()
     }
 

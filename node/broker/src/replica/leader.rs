@@ -38,9 +38,9 @@ pub struct Follower {
     pub name: String,
     pub is_reached: bool,
     pub is_current: bool,
-    /// The time since its last answer.
+    /// The time since the follower last answered the leader.
     pub silent: Duration,
-    /// The number of entries that it lacks.
+    /// The number of log entries that the follower lacks.
     pub lag: u64,
 }
 
@@ -58,7 +58,7 @@ impl Replica {
         }
     }
 
-    /// Returns whether a leader is known, and, if that is this node, whether a majority answers it.
+    /// Returns whether a leader is known. If this node is the leader, a majority must also be answering it.
     pub(crate) fn has_working_leader(&self) -> bool {
         !self.majority_lost.load(Relaxed) && self.leader() != Leader::Unknown
     }
@@ -165,7 +165,8 @@ impl Replica {
         loop {
             let mut rest = suspicious;
             if let Some(Elapsed { ran, starved }) = self.leader_silence() {
-                // After a time in which this node did not run, the next heartbeat may take a whole interval.
+                // If this process was stalled, allow up to one more heartbeat interval for the next heartbeat to
+                // arrive.
                 let longest = suspicious + starved.min(self.timings.heartbeat);
                 rest = longest.saturating_sub(ran);
                 if rest.is_zero()

@@ -11,16 +11,16 @@ use crate::{
     timings::Timings,
 };
 
-/// The interval between two checks for the log output.
+/// How often the node checks whether it must log a new warning.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum number of flushes for judging whether the disk is slow.
 const MIN_FLUSHES: u64 = 8;
 
 /// Something that does not fit this node's timings.
 pub struct Misfit {
-    /// A sentence without numbers, so that it stays the same while the measurements change.
+    /// The text of the warning. It contains no numbers, so that it stays the same while the measurements change.
     pub warning: String,
-    /// The measurement or the consequence, for the log.
+    /// The detail that the log line adds to `warning`: the measured value, or the consequence.
     measured: String,
 }
 

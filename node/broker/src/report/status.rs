@@ -216,7 +216,7 @@ impl StatusBoard {
         }
     }
 
-    /// Adds the backups, and the nodes that a restored cluster still lacks.
+    /// Adds two things to `status`: the ages of the backups, and the nodes that a restored cluster still waits for.
     fn with_recovery(&self, status: &mut NodeStatus, replica: &Replica) {
         let names = self.configured.iter().map(|member| &member.name);
         status.awaited = names
@@ -224,8 +224,8 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Followers give this warning too. The leader may not know that the backup is missing, because a node of an
-        // older release is not told when it joins.
+        // Warn on followers too, because the leader may not know that the backup is missing. A node that runs an older
+        // release is not told so when it joins the cluster.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),

@@ -17,9 +17,9 @@ use crate::{
     rights::{Forbidden, SubjectUse},
 };
 
-/// A confirmation that this node is current holds for this long.
+/// How long a session caches the confirmation that this node has caught up with the leader.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
-/// A failed confirmation holds for this long, so that pipelined requests do not each wait for the timeout.
+/// How long a session caches a failed confirmation, so that pipelined requests do not each wait for the timeout.
 const FAILED_FOR: Duration = Duration::from_millis(100);
 /// How long requests such as `HISTORY` wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ impl Session {
         }
     }
 
-    /// Returns the replica if it was current a moment ago.
+    /// Returns the replica after confirming that this node has caught up with the leader. Reuses a recent confirmation.
     pub(super) async fn confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
         let replica = self.broker.serving().map_err(|_| AccessError::NotLeader)?;
         let known = self.memory.confirmation.lock().clone();

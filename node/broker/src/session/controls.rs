@@ -87,7 +87,7 @@ impl Session {
         backup::piece(&replica, cluster_id, after, checksum).await
     }
 
-    /// Notes how far a backup has come.
+    /// Records a backup's report of its progress.
     pub fn note_backup(&self, news: BackupNews) -> Result<(), BackupError> {
         let has_ended = news.event == BackupEvent::Ended;
         let mut entry = self.audit(
@@ -192,7 +192,7 @@ impl Controls {
         Ok(self.0.broker.serving()?.cancel_erasure().await?)
     }
 
-    /// Returns the entry up to which the log is cut, or will be because of [`Self::clean`].
+    /// Returns the log index up to which the log is already cut, or up to which [`Self::clean`] will cut it.
     pub fn cleans_up_to(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving()?.erases_up_to())
     }

@@ -98,8 +98,9 @@ impl Following {
         }
     }
 
-    /// Waits for room in the output budget, and returns the next lines. Returns `None` when no records are left for now, and
-    /// once at the end of a table.
+    /// Waits for room in the output budget, and returns the next page of lines. Returns `None` when no records are left
+    /// for now. A subscription that begins with a table of current values also returns `None` once, at the end of that
+    /// table.
     pub async fn page(
         &mut self,
         renderer: &Renderer,

@@ -79,8 +79,9 @@ impl Session {
                 answer.id = kept;
                 (Some(serial), true)
             }
-            // `Kept`: the id of the existing job is unknown here, so answer with the request's id, which also finds
-            // that job. `Duplicate`: the enqueue is part of a repeated finish.
+            // Both cases answer with the request's own id. For `Kept`, this node does not know the existing job's id,
+            // but the request's id also finds that job. `Duplicate` means that the enqueue is part of a repeated
+            // finish.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -234,8 +235,8 @@ impl Session {
             }
             let replica = self.replica_of_queue(queue).await?;
             let page = replica.search_jobs(queue, filter, STEP_JOBS).await?;
-            // Handle the newest jobs first. Then a key's lock never passes to a job that is about to be cancelled. And if
-            // several dead jobs share a unique name, the newest is retried.
+            // Handle the newest jobs first, for two reasons. When cancelling, a key's lock never passes to a job that
+            // is about to be cancelled. When retrying, the newest job wins if several dead jobs share a unique name.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
             let (mut steered, is_full) = self
                 .steer(
@@ -361,7 +362,7 @@ fn can_change(steering: Steering, state: JobStatus) -> bool {
 }
 
 impl JobWaits {
-    /// Begins a wait. Returns false if the connection has [`MAX_WAITS`] already.
+    /// Starts waiting for `job` to end. Returns false if the connection already has [`MAX_WAITS`] open waits.
     pub async fn add(
         &self,
         tag: u64,
@@ -401,7 +402,8 @@ impl JobWaits {
         error
     }
 
-    /// Waits until some waits have ended and the output budget has room. Returns their lines.
+    /// Waits until at least one awaited job has ended and the output budget has room. Returns the encoded reply lines
+    /// for the ended jobs.
     pub async fn next(&self, account: &Arc<Account>) -> Result<Vec<u8>, WaitError> {
         let mut lines = Vec::new();
         while lines.is_empty() {

@@ -51,7 +51,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 pub enum SwitchError {
     #[error("this node does not lead with a majority: ask the leader that /members names")]
     NotLeading,
-    /// Not every member is known to read the format, for this reason.
+    /// Some member is not known to support the format. The text says why.
     #[error("{0}")]
     Blocked(String),
 }

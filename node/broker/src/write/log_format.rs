@@ -1,9 +1,11 @@
 //! Switches the log to a newer format.
 //!
-//! Older versions cannot read a newer format, and there is no way back. So a cluster that has stored something switches
-//! only on request or when a batch has a use for the format ([`Demand`]). A batch gets the oldest format that serves
-//! it. The log never switches before every member has said that it accepts the format: the member's version must
-//! support the format, and its pin ([`PIN_VARIABLE`]) must allow it.
+//! Older versions cannot read a newer format, and a switch cannot be undone. So a cluster that has stored data switches
+//! only on request, or when a batch uses a feature of a newer format ([`Demand`]). For a batch, the log switches to the
+//! oldest format that has the feature.
+//!
+//! Every member must first report that it accepts the format. A member accepts a format if its version supports the
+//! format and its pin ([`PIN_VARIABLE`]) allows it.
 
 mod demand;
 mod limits;
@@ -29,7 +31,7 @@ use crate::{
     timings::COMMIT_TIMEOUT,
 };
 
-/// Decides about the format of one log.
+/// Decides when the log switches to a newer format, and performs the switch.
 pub(crate) struct LogFormat {
     pub(crate) raft: Raft,
     pub(crate) log: Log,
@@ -48,7 +50,7 @@ pub(crate) enum Switch {
     Done,
     /// A member has not said that it reads the format.
     Blocked,
-    /// This node does not lead with a majority yet, or no longer.
+    /// This node is not currently a leader with a majority.
     Undecided,
 }
 
@@ -174,7 +176,7 @@ impl LogFormat {
 
     /// Returns why the node `id` must not become a member.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
-        // Use the version of the log files, which rises even before the switch is applied.
+        // Take the format from the log files, because their version rises before the state has applied the switch.
         let format = self.log.version();
         let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
         Some(match Obstacle::of(name, Some(max), format)? {
@@ -205,8 +207,8 @@ impl LogFormat {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),
             };
-            // Format 1 stores no limits, so use this node's. If the other members' files differ, the next comparison corrects
-            // the limits.
+            // Format 1 stores no limits, so take them from this node's `cluster.yaml`. If the other members' files
+            // differ, the leader corrects the limits when it next compares the files.
             let limits = if self.is_format_2() {
                 self.state.read().cluster_limits()
             } else {

@@ -134,7 +134,7 @@ impl Stamper {
         record
     }
 
-    /// Gives a delayed record the times of its delivery, so that times keep rising along its topic.
+    /// Stamps a delayed record again when it is due, so that the timestamps in its topic keep rising with the offsets.
     pub(crate) fn restamp(&self, moment: &Moment, record: Record) -> Record {
         Record {
             id: record.id,

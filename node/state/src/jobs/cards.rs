@@ -49,13 +49,13 @@ struct Indexes {
 struct Facts {
     name: Option<(u64, u64)>,
     key: Option<u64>,
-    /// `(register number, offset of the dead letter)`. `name` and `key` need no such pair, because their hashes include
-    /// the number.
+    /// `(register number, offset of the dead letter)`. The fields `name` and `key` omit the register number, because it
+    /// is part of their hashes.
     letter: Option<(u64, u64)>,
     /// For an unreported crash: `(register number, time from which a worker may claim it)`.
     crash: Option<(u64, u64)>,
-    /// The card's contribution to `max_ended_jobs`: 1 plus its number of steps, because steps take memory, too. Until
-    /// the card is removable, this is 0 and the steps count in `open_steps`.
+    /// How much the card counts towards `max_ended_jobs`: 1 for the card and 1 for each step, because steps take memory
+    /// too. While the card cannot be removed yet, `finished` is 0 and `open_steps` counts the steps.
     finished: u64,
     open_steps: u64,
 }

@@ -54,8 +54,7 @@ impl Streams {
         )
     }
 
-    /// Creates or redefines a stream. Returns true if the stream already existed with a retention other than by
-    /// interest.
+    /// Creates or redefines a stream. Returns true if the stream already existed and did not use interest retention.
     pub(crate) fn define(
         &mut self,
         record: &Record,

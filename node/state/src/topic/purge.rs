@@ -34,7 +34,7 @@ impl Work {
     }
 }
 
-/// The records that a purge is about.
+/// The keys whose records a purge deletes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Keys {
     /// All records, also those without a key.
@@ -93,7 +93,8 @@ impl Topic {
         Some(selected.saturating_sub(purge.keep))
     }
 
-    /// Returns whether the purge deletes or visits more than `records` rows one by one.
+    /// Returns whether the purge must handle more than `records` rows individually, either to delete or to examine
+    /// them.
     pub(crate) fn purges_more_than(&self, purge: &Purge, records: u64) -> bool {
         let Some(table) = self.table().filter(|table| table.records() > records) else {
             return false;
@@ -165,7 +166,8 @@ impl Topic {
         true
     }
 
-    /// Returns all offsets to delete, if the purge has few keys and `work` is enough for their records.
+    /// Looks up the offsets to delete by key, without scanning the topic. Returns `None` if the purge selects too many
+    /// keys, or if the budget `work` is too small to delete all their records.
     fn few_selected(&self, purge: &Purge, work: &mut Work) -> Option<Vec<u64>> {
         let keys: Vec<_> = match &purge.keys {
             Keys::One(key) => vec![self.table().and_then(|table| table.of_key(key))],

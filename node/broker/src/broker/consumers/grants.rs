@@ -62,8 +62,8 @@ struct Open {
 /// The result of a request.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
-    /// The number of pulls that were added before the request. Only these may get the messages: a later pull may have
-    /// begun after another client has acknowledged them.
+    /// The number of pulls that had arrived when the request was made. Only those pulls may get the messages. Otherwise
+    /// a pull could get a message that another client acknowledged before the pull began.
     pub added: u64,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<Open>,
-    /// If the open request is an advance request, the leader that has it.
+    /// The leader at which the open request waits for new messages. `None` unless that request is an advance request.
     advanced_to: Option<Leader>,
     /// The last request whose grants were fetched from the leader and given back. They must not be given back again
     /// when this node applies the request.
@@ -108,15 +108,16 @@ impl<'a> Grants<'a> {
         }
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
-        // Retry only if the commit has certainly failed. After an unknown result, a retry could give back an attempt
-        // that another node has sent in the meantime.
+        // Keep `unsent` for a retry only if the commit has certainly failed. If the commit did succeed, another node
+        // may have delivered the message since, and a retry would give back that node's delivery.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
         returned.map(|()| None)
     }
 
-    /// Fails if this node is behind. Returns `true` if it has just caught up, so that an earlier plan is outdated.
+    /// Catches up with the leader if `must_catch_up` is set, and then returns `true`: any earlier plan is outdated.
+    /// Fails at once if the port reports that this node is behind.
     pub(super) async fn catch_up(&mut self) -> Result<bool, DeliveryError> {
         if mutant::is_broken(Mutant::BehindNodePulls) {
             return Ok(false);
@@ -130,7 +131,8 @@ impl<'a> Grants<'a> {
         Ok(std::mem::take(&mut self.must_catch_up))
     }
 
-    /// Commits `request` for the first `added` pulls, and waits for its result. Sets the request's receiver.
+    /// Commits `request` and waits for its result. `added` is the number of pulls that have arrived so far. Overwrites
+    /// `request.receiver` with a new id, which matches the result to the request.
     pub(super) async fn request(
         &mut self,
         request: DeliveryRequest,
@@ -158,7 +160,7 @@ impl<'a> Grants<'a> {
         self.unsent.extend(unsent);
     }
 
-    /// Acknowledges sent messages in place of their client, see [`Delivery::awaits_sending`].
+    /// Queues acknowledgements for sent messages whose client does not acknowledge. See [`Delivery::awaits_sending`].
     pub(super) fn confirm(&mut self, grants: impl Iterator<Item = Grant>) {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
@@ -206,7 +208,8 @@ impl<'a> Grants<'a> {
             }
             match replica.leaders_grants(receiver).await {
                 Some(grants) => Ok(Some(grants)),
-                // If this node catches up without the result, the request was lost, or a snapshot has replaced it.
+                // The leader reported no grants, so catch up with the log. If the result has still not arrived then,
+                // the request was lost, or a snapshot has replaced its entry.
                 None => replica.await_read_index().await.map(|()| None),
             }
         };

@@ -15,17 +15,19 @@ use tokio_util::sync::CancellationToken;
 use super::{Holder, MAX_BYTES, OutputBudget};
 use crate::observe::counters::Counters;
 
-/// The memory that is reserved while a page is read, by default: the largest record, and its line.
+/// The default amount of memory reserved for reading one page. It fits the largest record plus the protocol line made
+/// from that record.
 pub(super) const READ_BYTES: usize = 2 << 20;
 /// A connection reads no further page ahead while it holds this much.
 const AHEAD_BYTES: usize = 8 << 20;
 /// While the output of all clients exceeds this size, a connection reads a page only after its client has received all
 /// earlier pages.
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
-/// A client whose last output was smaller counts as a reader of small pages.
+/// If a client's last output was below this size, its next page counts as small and need not queue behind large reads.
 const SMALL_BYTES: usize = 256 << 10;
-/// The extra time before a client is disconnected, if the node itself delays the output. The time is limited to break a
-/// deadlock: the node may be preparing an answer that needs the memory of that output.
+/// The extra time before a client is disconnected, if the node is not writing to the client and so causes the delay
+/// itself. An unlimited time could deadlock: the node may be preparing an answer that needs the memory held by the
+/// unwritten output.
 const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
@@ -135,7 +137,7 @@ impl Account {
         Room { account, bytes }
     }
 
-    /// Counts output that exists already, even beyond the limit.
+    /// Charges `bytes` of already allocated output to this account, even if that exceeds the budget's limit.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         let mut held = self.held.lock();
         if !held.is_closed {

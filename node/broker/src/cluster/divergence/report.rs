@@ -36,7 +36,8 @@ pub(super) fn of_majority(histories: &Histories, conflict: &Conflict) -> String 
     )
 }
 
-/// Describes a conflict for a node that goes out of service. `messages` says what only this node has.
+/// Returns the report for a node that goes out of service because of a conflict. `messages` is a sentence about the
+/// messages that only this node has.
 pub(super) fn of_lone_node(
     histories: &Histories,
     standing: &Standing,

@@ -178,8 +178,8 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Answers [`Request::Entries`]. Fails if it finds no entries, because a log that is not open cannot be sure that it
-    /// lacks them.
+    /// Answers [`Request::Entries`]. Fails if no entries are found, because without opening the log this node cannot be
+    /// sure that the entries are absent.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk, .. } = self.clone();
         let read =

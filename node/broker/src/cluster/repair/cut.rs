@@ -21,7 +21,8 @@ use crate::{
     rpc::links::Links, timings::Timings,
 };
 
-/// The pause between two rounds of questions at a start. It doubles, because a round may transfer snapshots.
+/// The first pause before a starting node asks the other nodes for a snapshot again. The pause doubles each time,
+/// because every attempt may download snapshots.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
@@ -65,7 +66,8 @@ async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetc
     runtime::blocking(verify).await.ok()?
 }
 
-/// Repairs the snapshot of a running node. Returns whether another node had one that fits.
+/// Replaces a running node's damaged snapshot with a copy from another node. Returns false if no node had a usable
+/// copy.
 pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
     for (_, member) in replica.other_members() {
         // Accept only a snapshot at a cut that this node has reached. A later cut would delete entries that this node

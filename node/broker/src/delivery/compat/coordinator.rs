@@ -213,7 +213,7 @@ impl Coordinator {
 
     /// Notes that an acknowledgement of `offsets` was submitted. It will precede the next plan in the log.
     pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: View<'_>) {
-        // Expect only an acknowledgement of delivered records, because `apply` refuses any other.
+        // Ignore a range that extends beyond the delivered records, because `apply` will refuse that acknowledgement.
         if !offsets.is_empty() && *offsets.end() <= view.group.highest() {
             for (_, pending_ack) in self.pending_acks.range_mut(offsets) {
                 pending_ack.is_acking = true;
@@ -297,8 +297,9 @@ impl Coordinator {
             }
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
-        // A member may leave as soon as its acknowledgement is confirmed. A record must not spend its last attempt on
-        // such a member, or it would become a dead letter unseen.
+        // A member may leave as soon as its acknowledgement is confirmed. A record that spent its last attempt on that
+        // member would become a dead letter without being processed. If the plan has this risk, plan again without
+        // counting on the expected acknowledgements.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };

@@ -21,7 +21,8 @@ use crate::platform::runtime;
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
 const REPAIR_LOOK: Duration = Duration::from_millis(5);
 
-/// The highest log id that entries removed by recovery can have had. `repair::lost_tail` lowers it.
+/// An upper bound for the log ids of the entries that recovery removed from the log's damaged end. `repair::lost_tail`
+/// lowers the bound.
 pub(crate) struct LostBound(Mutex<Option<LogId>>);
 
 impl LostBound {
@@ -94,7 +95,7 @@ impl LogStore {
                 }
             }
         };
-        // This wait is rare. The box keeps its timers out of the memory of every subscription.
+        // Box this rare wait, so that its timers do not enlarge the future of every subscription.
         Box::pin(tokio::time::timeout(REPAIR_WAIT, repaired))
             .await
             .is_ok()

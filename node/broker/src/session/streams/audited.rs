@@ -58,7 +58,7 @@ impl Streams {
         )
     }
 
-    /// Returns the number of deleted messages.
+    /// Purges the stream `name`, and returns the number of deleted messages.
     pub async fn purge(&self, name: &str, request: PurgeRequest) -> Result<u64, ApiError> {
         let mut entry = self.session.audit("purge stream", name);
         let parts = [
@@ -108,7 +108,7 @@ impl Streams {
         end(entry, consumer.delete().await)
     }
 
-    /// Pauses a consumer until a time. Without a time, ends the pause. Returns the new configuration.
+    /// Pauses a consumer until the time `until`, or resumes it if `until` is `None`. Returns the new configuration.
     pub async fn pause_consumer(
         &self,
         stream: &str,
@@ -120,7 +120,8 @@ impl Streams {
         end(entry, consumer.pause(until).await)
     }
 
-    /// Makes a consumer begin again at a sequence, or else at its first unacknowledged message. Returns that sequence.
+    /// Restarts a consumer at `sequence`, or at its first unacknowledged message if `sequence` is `None`. Returns the
+    /// sequence at which the consumer restarts.
     pub async fn reset_consumer(
         &self,
         stream: &str,

@@ -31,8 +31,8 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
-        // nats.py sets `allow_msg_ttl` for every bucket. Keep the setting only if the bucket uses delete markers,
-        // because it would switch the log format and make a downgrade impossible.
+        // nats.py sets `allow_msg_ttl` for every key-value bucket. That setting would switch the log format and make a
+        // downgrade impossible. So clear the setting unless the bucket uses delete markers.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.marker_seconds().is_some();
         }
@@ -140,7 +140,7 @@ impl ManagedStream<'_> {
         }
     }
 
-    /// Returns the number of deleted messages.
+    /// Purges the stream, and returns the number of deleted messages.
     pub(super) async fn purge(
         &self,
         PurgeRequest { seq, filter, keep }: PurgeRequest,

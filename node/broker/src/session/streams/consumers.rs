@@ -242,7 +242,8 @@ impl ManagedConsumer<'_> {
             local.end();
         } else {
             stream.change_consumer(self.name, ConsumerOp::Delete).await?;
-            // Looking up the deleted consumer ends its task.
+            // Called for its side effect: the lookup notices that the consumer is deleted, and ends the consumer's
+            // task.
             broker.consumer(stream.name, self.name);
         }
         Ok(())

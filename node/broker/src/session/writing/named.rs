@@ -27,7 +27,7 @@ pub enum Request {
     /// The result or error that follows a worker's answer to a job. The client gets no separate reply for this record.
     Note,
     Group(GroupOp),
-    /// An answer by receipt.
+    /// A worker's answer to a delivery, which the worker identifies by its receipt.
     Work(WorkOp),
     /// The acknowledgement that begins a finish: `(group, number of messages that follow)`. The client gets no separate
     /// reply for this record.

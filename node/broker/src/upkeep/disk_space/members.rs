@@ -25,14 +25,14 @@ use crate::{
 const SCARCE_PAUSE: Duration = Duration::from_secs(1);
 const PLENTY_PAUSE: Duration = Duration::from_secs(10);
 
-/// What a full member needs to get room again.
+/// What a member with a full disk needs in order to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Help {
     /// The member only has to wait for cleaning to continue.
     Cleaning,
-    /// The permission to spend its reserve on entries or a snapshot.
+    /// The member needs permission to spend its reserve on entries or a snapshot.
     Permission,
-    /// A cut of the log at this entry or later.
+    /// The member needs the leader to cut the log at this index or later.
     Cut(u64),
 }
 
@@ -41,7 +41,7 @@ enum Help {
 pub(crate) struct Pressure {
     /// Whether a disk is nearly full, so that cleaning is worth almost any cost.
     pub is_high: bool,
-    /// Whether a queue waits for room in the reserve, so that cleaning is worth any cost.
+    /// Whether a queue is blocked because the disk reserve is used up. Cleaning is then worth any cost.
     pub is_starved: bool,
     /// A full member needs a cut at this entry or later.
     pub cut: Option<u64>,
@@ -67,8 +67,8 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     Some(if gets_snapshot(replica, member) {
         Help::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // Wait until this node has purged the cut entries. Before that, it would send the entries instead of the
-        // snapshot.
+        // The log is already cut far enough. Wait until the leader has deleted the cut entries, because until then it
+        // would send those entries instead of the snapshot.
         Help::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         Help::Cut(member.end_index)
@@ -89,9 +89,11 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
     purged.is_some_and(|(_, index)| index >= member.end_index)
 }
 
-/// Returns whether catching up entry by entry would use up the member's reserve, which it needs to receive a snapshot
-/// instead. A member's report omits the space for its next snapshot. If the member is needed for a majority
-/// (`is_needed`), all of that space counts as available.
+/// Returns whether the entries that `member` lacks would use up its reserve. The member should then get a snapshot
+/// instead, for which it needs that reserve.
+///
+/// The reported free space excludes the space set aside for the member's next snapshot. If a majority depends on the
+/// member (`is_needed`), all of the space set aside counts as free too.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -102,15 +104,15 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
     } else {
         member.room_bytes().saturating_add(log.reserve_bytes())
     };
-    // An older version does not report the end of its log.
+    // `end_index` is 0 if the member's version is too old to report it. Such a member never counts as too far behind.
     member.end_index > 0 && !gets_snapshot(replica, member) && lag_bytes > spare_bytes
 }
 
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // The mutant imitates a large log. There, the fixed reserve holds under 1% of the entries, too little to
-        // trigger cleaning.
+        // With this mutant, report no pressure, as would happen with a large log. In a large log, the fixed reserve
+        // holds under 1% of the entries, which is too little to trigger cleaning.
         return Pressure::default();
     }
     let space = &replica.disk_space;
@@ -184,7 +186,7 @@ pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
     better.map(|(id, _)| *id).collect()
 }
 
-/// Keeps the members' answers up to date while this node leads. Runs forever.
+/// Regularly asks the members for their disk reports while this node leads. Runs forever.
 pub(super) async fn watch(replica: &Replica) {
     let space = &replica.disk_space;
     let (mut earlier_last, mut was_full) = (None, false);
@@ -250,7 +252,8 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let spare_of = |id: &RaftId| {
         let answer = answers.iter().find(|(of, _)| of == id);
-        // Count the leader as unlimited here. Its own disk is checked whenever a budget is computed.
+        // Treat the leader's free space as unlimited here. The leader checks its own disk whenever it computes a
+        // budget.
         answer.map_or((*id == replica.own).then_some(UNLIMITED), |(_, report)| {
             Some(report.spare_bytes)
         })

@@ -177,8 +177,8 @@ impl State {
             .take_while(|(_, step)| step.stage != Stage::Value)
         {
             let Some(id) = step.join() else { continue };
-            // A later join that began before this join ended cannot depend on its results, and so does not prevent
-            // reopening.
+            // Reopen this join only if no later join can have used its results. A later join that began before this
+            // join ended cannot have used them.
             if later_join_ms < step.end_ms
                 && self
                     .jobs
@@ -249,15 +249,15 @@ impl State {
                     next,
                     due_ms: self.clock_ms + PAUSE_MS,
                 },
-                // Continue after any new chores, which have `due_ms` 0. So a long chore does not delay waking other
-                // parents.
+                // Setting `due_ms` to now queues the rest of this chore behind new chores, whose `due_ms` is 0. So a
+                // long chore does not delay waking other parents.
                 None => Chore {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // Updating the children can also end a parent in the same queue, which starts a new chore. Do not overwrite
-            // that chore.
+            // Store the progress only if the join's phase is unchanged. If the parent is in its children's queue,
+            // updating the children may have ended the parent and started a new chore, which must not be overwritten.
             self.jobs.joins.edit(id, |now| {
                 now.chore = if now.phase == join.phase {
                     Some(chore)
@@ -268,16 +268,16 @@ impl State {
         }
     }
 
-    /// Cancels or retries `children` according to their parent's state. They must belong to one queue. If that queue
-    /// has no room, the error is the position at which to continue.
+    /// Cancels or retries `children` according to their parent's state. All `children` must belong to one queue. If
+    /// that queue has no room, returns `Err` with the position of the child at which to continue.
     fn align(&mut self, id: u64, join: Join, children: &[(u64, Child)]) -> Result<(), u64> {
         let (number, mut open) = (children[0].1.number, Vec::new());
         for &(position, child) in children {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // Update the child's state in the join. A reopened join has ignored the child's retries while it was
-            // complete.
+            // Update the child's state in the join. The state may be stale in a reopened join, because a complete join
+            // ignores retries of its children.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.note_end(link, card.state());
             }

@@ -108,8 +108,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // Remove jobs only roughly in the order of their ends. If the end times of several pages interleave,
-                // the exact order would cost one visit for each job.
+                // Allow some slack in the rule that the earliest ended job is removed first. If the end times of
+                // several pages interleave, the exact order would cost one page visit for each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit(
                     key,
@@ -338,8 +338,8 @@ impl State {
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        // Remove jobs down to slightly below `max_ended_jobs`. At exactly the limit, every further ended job would
-        // cause a visit.
+        // Remove jobs until their count is slightly below `max_ended_jobs`. If the count stayed exactly at the limit,
+        // every further ended job would cause a page visit.
         let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, Visit::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
@@ -429,7 +429,8 @@ impl State {
             .and(self.keep_done_ms(number))
             .map(|ms| ended_ms + ms);
         let next_ms = of_data.into_iter().chain(card.expiry_ms()).filter(is_later).min();
-        // Poll, because the card is not notified when another group finishes the record and so deletes the job's data.
+        // Schedule another visit, to check whether the job's data still exists. Another group may finish the record,
+        // which deletes the data without notifying the card.
         let again_ms = || {
             let is_temporary = card.finished_ms().is_some()
                 && (self.deletes_consumed(&self.jobs.register(number).queue)

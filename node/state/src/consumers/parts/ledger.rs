@@ -26,7 +26,7 @@ use crate::{
     paged::Paged,
 };
 
-/// After each change of a consumer with a filter, the cursor visits up to this many records to find the next match.
+/// Maximum number of records that the cursor scans for the filter's next match, after each change of the consumer.
 const LOOKAHEAD: usize = 256;
 /// Maximum number of dead jobs that the ledger lists. It keeps the jobs with the highest offsets.
 const MAX_LETTERS: usize = 262_144;
@@ -54,8 +54,8 @@ pub(crate) struct Ledger {
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: Paged<u64, u64>,
-    /// The dead-letter topic's count of lost records when `dead` last rose from 0. Only later losses can affect open
-    /// letters.
+    /// How many records the dead-letter topic had lost when the counter `dead` last rose from 0. Those earlier losses
+    /// cannot include a letter that is open now.
     letters_lost_before: u64,
     /// The newest ranges of jobs that were deleted before the cursor reached them: `((first offset, last offset), is
     /// lost)`.
@@ -161,7 +161,7 @@ impl Ledger {
         self.seen
     }
 
-    /// Adds the jobs that the search has newly reached to the total.
+    /// Adds `jobs` to the total, after the consumer's search has found that many new jobs.
     pub(crate) fn count_found(&mut self, jobs: i64) {
         self.jobs += jobs;
     }
@@ -186,8 +186,8 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job as lost because the consumer had no room to remember it. The job is not reported as ended, so its record
-    /// stays.
+    /// Counts a job as lost because the consumer had no room to remember it. The job's end is not reported to the
+    /// topic, so the topic keeps the job's record.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
@@ -238,8 +238,9 @@ impl Ledger {
         }
     }
 
-    /// Counts a dead job that is dropped or redriven without becoming pending. A dropped job counts as cancelled. A
-    /// redriven job is already waiting or pending in this case, so it was counted twice and the total is corrected.
+    /// Updates the counts for a dead job that is dropped or redriven without becoming pending. A dropped job counts as
+    /// cancelled. A redriven job gets here only if it is already waiting or pending. The total then includes the job
+    /// twice, so one is subtracted.
     pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -285,7 +286,7 @@ impl Ledger {
         self.jobs + ahead + twice.cast_signed() - (ended + open).cast_signed()
     }
 
-    /// Returns how many of the `gone` jobs are lost, and how many cancelled.
+    /// Splits the count `gone` into `(lost jobs, cancelled jobs)`.
     fn lost_and_cancelled(&self, gone: i64, unended: Unended<'_>) -> (u64, u64) {
         let gone = gone.max(0).cast_unsigned();
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
@@ -328,8 +329,9 @@ impl Ledger {
         }
     }
 
-    /// Advances the cursor to the search and, with a filter, on to the next matching record. This keeps the counts
-    /// accurate: any record deleted beyond the cursor counts as gone, even if the filter would have skipped it.
+    /// Advances the cursor to the position where the consumer searches for new jobs. With a filter, the cursor
+    /// continues to the next matching record. This keeps the counts accurate, because a record deleted beyond the
+    /// cursor counts as gone even if it does not match the filter.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;
@@ -349,8 +351,8 @@ impl Ledger {
         if cursor > old || is_quiet {
             let missed = gaps(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
-            // Note the ranges for a NATS consumer only if the topic has lost records. Watchers of a key-value bucket
-            // skip replaced records all the time.
+            // For a NATS consumer, remember the skipped ranges only if the topic has lost records. Otherwise the ranges
+            // are of no interest: a watcher of a key-value bucket constantly skips replaced records.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
                 self.note_missed(old..cursor, topic);

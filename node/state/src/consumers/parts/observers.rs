@@ -28,9 +28,9 @@ use crate::consumers::{
 pub(crate) struct Observers {
     /// What has happened to the members, and where their jobs went.
     pub events: Events,
-    /// The newest steps of single jobs.
+    /// The recent events of individual jobs, such as deliveries and timeouts.
     pub history: History,
-    /// Sums and times of attempts.
+    /// Statistics on the counts and durations of attempts.
     pub meter: Meter,
     /// The answer to each delivery.
     pub answered: Answered,
@@ -42,7 +42,7 @@ pub(crate) struct Observers {
 pub(crate) struct Seen<'a> {
     pub offset: u64,
     pub job: &'a Pending,
-    /// The name of its lane, if the consumer has lanes.
+    /// The name of the job's lane, if the consumer has lanes.
     pub lane: Option<&'a Arc<str>>,
 }
 
@@ -104,8 +104,8 @@ impl Observers {
                 self.note_unseen_timeout(seen, context);
                 StepKind::DeadLettered
             }
-            // Cancellations and losses are added to the history from the ledger, which also covers jobs that were never
-            // pending.
+            // Add no step here. Cancellations and losses reach the history through the ledger, which also knows the
+            // jobs that were never pending.
             _ => return,
         };
         self.add_step(step, seen, context);

@@ -132,13 +132,13 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again because its node could not send it. This concerns messages that were given up or
-    /// need no acknowledgement. Returns false for any other message.
+    /// Makes a message pending again because its node could not send it. Returns false and does nothing unless the
+    /// message was given up or needs no acknowledgement.
     fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
-            // Such a message is normally never pending. Make it pending now, or the consumer would not deliver it
-            // again.
+            // A message that needs no acknowledgement is normally never pending. Make it pending now, or the consumer
+            // would not deliver it again.
             if !self.pending().contains_key(&offset.max(1)) {
                 self.uncount_done();
             }
@@ -382,8 +382,8 @@ impl Consumer {
         };
     }
 
-    /// Returns the acknowledgement floor for [`Self::follow_purge`]: `(delivery number, offset)`. The delivery number
-    /// is raised to that of the newest pending message that was purged.
+    /// Returns the acknowledgement floor for [`Self::follow_purge`]: `(delivery number, offset)`. If pending messages
+    /// were purged, the floor rises to the delivery number of the newest purged message.
     pub(crate) fn floor_below(&self, first: u64, source: Source<'_>) -> (u64, u64) {
         const MOST_VISITS: usize = 64;
         let newest = self
@@ -402,8 +402,8 @@ impl Consumer {
         (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
     }
 
-    /// Returns whether a pending job ends as soon as its message is deleted. It does not if a dead letter holds a copy,
-    /// or if it is still running and must keep its key locked.
+    /// Returns whether a pending job ends as soon as its message is deleted. The job stays pending in two cases: a dead
+    /// letter holds a copy of the message, or the job is still running and must keep its key locked.
     fn ends_with_message(pending: &Pending) -> bool {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
@@ -417,8 +417,9 @@ impl Consumer {
             })
     }
 
-    /// Returns the messages to forget when `offsets` and all records below `start` are deleted. Yields `None` for every other
-    /// visited offset, so that the caller can count the work.
+    /// Finds the deleted messages that this consumer must forget. The deletion covers `offsets` and all records below
+    /// `start`. Yields `Some(offset)` for each message to forget, and `None` for each other offset checked, so that the
+    /// caller can count the work.
     pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = Option<u64>> {
         let deleted = self.open_below(start).chain(offsets.iter().copied());
         deleted.map(|offset| self.minds(offset).then_some(offset))

@@ -16,7 +16,8 @@ const ACTIVE_US: i64 = 1_500_000;
 /// A request is withdrawn this long before its pull expires.
 const MARGIN: Duration = Duration::from_millis(20);
 
-/// The pull (`serial`) and the consumer revision for which an advance request was made, and the request's expiry.
+/// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at
+/// `until`.
 pub(super) struct Advance<'a> {
     served: &'a NatsConsumer,
     serial: u64,

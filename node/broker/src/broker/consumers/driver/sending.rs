@@ -62,8 +62,8 @@ impl NatsConsumer {
 }
 
 impl Driver<'_> {
-    /// Sends the messages of a committed request, and gives back those that no pull takes. `records` are those that were
-    /// already read.
+    /// Sends the messages of a committed request, and gives back the messages that no pull takes. `records` holds the
+    /// records already loaded from the log; this function loads the rest.
     pub(super) async fn send(
         &mut self,
         granted: Option<Granted>,
@@ -73,7 +73,8 @@ impl Driver<'_> {
         else {
             return Ok(());
         };
-        // This node has applied the request, and thus everything that was committed before these pulls arrived.
+        // The first `added` pulls arrived before the request, which this node has now applied. So the node's state
+        // includes every commit that preceded those pulls.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.prepare(&delivery, new, &mut records).await {
@@ -145,7 +146,8 @@ impl Driver<'_> {
             newest_below,
             ..Selector::of(&served.key.topic, &definition.filters)
         };
-        // Clients treat 0 as the end of the stream. So the cached count is used only while a message is known to remain.
+        // Use the cached count only while at least one message is known to remain. The count must be exact at 0, which
+        // clients treat as the end of the stream.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

@@ -26,7 +26,8 @@ impl Backlog {
         )
     }
 
-    /// Returns whether every record within a lane's backlog is a waiting job. If so, counting the jobs needs no visits.
+    /// Returns whether every record within a lane's backlog is a waiting job. If so, the jobs can be counted without
+    /// examining each record.
     pub(super) fn has_plain_backlogs(&self) -> bool {
         let lanes = self.lanes();
         self.selects_all()
@@ -65,7 +66,8 @@ impl Backlog {
         stored.min(jobs)
     }
 
-    /// Subtracts the deleted records from a lane's count of jobs with `priority`, and reports them to the members.
+    /// Recounts the jobs with `priority` in the lane `id`. If some were deleted, lowers the lane's count and tells the
+    /// group's members that records were skipped.
     pub(super) fn recount(&mut self, id: LaneId, priority: i8, visits: &mut u64, source: Source<'_>) {
         let lane = self.lanes().get(id);
         let Cursor { from, jobs } = lane.backlog.get(priority);

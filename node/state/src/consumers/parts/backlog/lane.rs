@@ -19,8 +19,8 @@ pub(super) const ROUND: u64 = 720_720;
 pub(super) struct Lane {
     pub name: Arc<str>,
     pub backlog: Cursors,
-    /// Whether this is the overflow lane (`REST_LANE`), and the search has stopped at a job because the limit of lanes is
-    /// reached.
+    /// Whether the search for jobs has stopped because the maximum number of lanes is reached. Set only on the overflow
+    /// lane (`REST_LANE`).
     pub has_rest: bool,
     /// The offset of the next job of each key that was locked and is free again. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
@@ -32,8 +32,9 @@ pub(super) struct Lane {
     /// The lane's next turn: `(virtual time, tie-breaker)`. See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// The value of `Turns::count` when the lane began to wait without a running job. `last_turn` is that counter at
-    /// the lane's last turn, and `earlier_turns` has it for up to `weight - 1` turns before.
+    /// When the lane began to wait without a running job. `last_turn` is when the lane last had a turn, and
+    /// `earlier_turns` lists up to `weight - 1` turns before that. All three fields hold values of the counter
+    /// `Turns::count`.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -42,8 +43,8 @@ pub(super) struct Lane {
     pub settings: Arc<LanePolicy>,
     /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
-    /// The number of the lane's pending jobs. The next fields count subsets: `running` jobs may be at a worker, and
-    /// `held` jobs also have a holder.
+    /// The number of the lane's pending jobs. The next fields count subsets of these jobs. `running` counts the jobs
+    /// that a worker may be running, and `held` counts the running jobs that have a holder.
     pub pending: u32,
     pub waiting: u32,
     pub running: u32,

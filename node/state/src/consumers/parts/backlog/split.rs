@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Sorting {
-    /// Whether the consumer has yet to sort something.
+    /// Whether the consumer still has jobs to sort into lanes.
     pub is_behind: bool,
     /// Whether no job may start until the sorting has caught up.
     pub holds_jobs: bool,
@@ -25,8 +25,8 @@ pub(super) struct Sorting {
     pub awaits_worker: bool,
     /// The offset below which the topic has indexed its records by lane.
     pub indexed_to: u64,
-    /// After a change of the lanes, the offset of the next pending job to move to its new lane. `keys_from` is the same
-    /// for the next jobs of unlocked keys.
+    /// After a change of the lanes, the offset of the next pending job to move to its new lane. The next job of each
+    /// unlocked key must move too, and `keys_from` tracks that progress.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
     /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
@@ -49,7 +49,7 @@ pub(super) struct Earlier {
     pub parts: u64,
     /// The position of each lane and priority. Lanes are identified by a hash, so that an erased key does not survive here.
     pub from: BTreeMap<(u64, u64), u64>,
-    /// The position of all lanes that are not in `from`.
+    /// The offset reached by every lane that has no entry in `from`.
     pub end: u64,
 }
 

@@ -19,18 +19,18 @@ pub(super) struct Turns {
 
     /// Whether the consumer is a group. A NATS consumer has no holders.
     pub has_holders: bool,
-    /// The lanes that may start a job and are within their shares, by their turns.
+    /// The lanes that may start a job and are within their shares, sorted by their next turn.
     pub next: Order,
     /// The lanes that may start a job but exceed their shares, sorted by running jobs divided by weight.
     pub above_share: Order,
-    /// The lanes in `next` or `above_share` that have a due retry, by their turns.
+    /// The lanes in `next` or `above_share` that have a due retry, sorted by their next turn.
     with_due: Order,
-    /// The sums of the weights and of the running jobs, over the lanes in `next` and `above_share`.
+    /// The total weight of the lanes in `next` and `above_share`. `running` is the total of their running jobs.
     weights: u64,
     running: u64,
-    /// The lanes in `next` or `above_share` that run no job, by [`Lane::starves_since`].
+    /// The lanes that may start a job but have no running job, sorted by [`Lane::starves_since`].
     pub starving: PagedSet<(u64, LaneId)>,
-    /// The lanes whose jobs wait for a rate or a deferral, by the end of the wait.
+    /// The lanes whose jobs are blocked by a rate limit or a deferral, sorted by the time at which the block ends.
     held: PagedSet<(u64, LaneId)>,
     /// The lanes that have no job but still have a deferral or a rate window, sorted by when that deferral or window
     /// ends.
@@ -46,13 +46,14 @@ impl Turns {
         (time, self.count)
     }
 
-    /// Returns the number of jobs that count for a lane's share. A job whose worker has lost its node occupies no member, and
-    /// is left out.
+    /// Returns the number of running jobs that count towards a lane's share. In a group, only jobs with a holder count.
+    /// A job has no holder while its worker has lost the connection to its node.
     fn running_of(&self, lane: &Lane) -> u32 {
         if self.has_holders { lane.held } else { lane.running }
     }
 
-    /// Gives a new lane a turn after all waiting lanes, because a removed lane of the same name may just have had a turn.
+    /// Schedules a new lane's first turn after those of all waiting lanes. Otherwise a lane could jump the line by
+    /// being removed after its turn and created again.
     pub(super) fn admit(&self, lane: &mut Lane) {
         let rounds = if mutant::is_broken(Mutant::NewLaneWaitsRounds) {
             3
