@@ -168,8 +168,8 @@ impl State {
         last.1
     }
 
-    /// Returns the topics with `keep_per_key` for which the batch has keyed records. Such a record can displace, and so
-    /// cancel, an older job.
+    /// Returns the topics in which `batch` may replace older records: they have `keep_per_key`, and get a record with a
+    /// key. Replacing a job's record cancels the job.
     fn replacing_topics<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
         let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
         let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];
@@ -311,8 +311,8 @@ impl State {
             Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.consumed(&key, done.as_slice()),
         }
-        // Updating the cards can withdraw deliveries, see `check_start`. If the pull loses all its jobs that way,
-        // report 0 jobs.
+        // Update the cards before answering a pull, because that update can withdraw deliveries (see `check_start`). If
+        // all deliveries of the pull are withdrawn, the outcome reports 0 jobs.
         if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
             (action, outcome)
             && self.jobs.has_queue(&key.topic)
@@ -373,8 +373,8 @@ impl State {
         self.store_as(record, false)
     }
 
-    /// Stores `record` in its topic. `is_result` marks a job's result for `results.<queue>`, whose row always gets
-    /// [`crate::Row::is_light`].
+    /// Stores `record` in its topic. `is_result` is true if the record is a job's result for `results.<queue>`. The
+    /// record's row in the topic's table then always has [`crate::Row::is_light`] set.
     fn store_as(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;

@@ -60,8 +60,8 @@ impl State {
         let mut topics: Topics =
             std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         topics.notes_causes = format.at_least(4);
-        // The files of the first release lack `uncleaned`. In format 1, it is the first entry that retention has not
-        // deleted.
+        // The first release did not save `uncleaned`. So in log format 1, compute it as the first entry that retention
+        // has not deleted.
         let uncleaned = if format.at_least(2) {
             checkpoint.uncleaned
         } else {
@@ -188,7 +188,8 @@ impl State {
         self.index.push(segment);
     }
 
-    /// Returns the small parts of the state.
+    /// Returns a checkpoint, which is a copy of the state's small parts, such as the applied position and the
+    /// membership.
     pub fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             applied: self.applied,

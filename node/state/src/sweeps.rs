@@ -21,7 +21,8 @@ use crate::{
     topic::{Purge, Work},
 };
 
-/// Returns a budget of about 4 ms. Each entry has one such budget for the waiting sweeps, and another for its own requests.
+/// Returns a work budget worth about 4 ms. Applying a log entry may spend this much on queued sweeps, and the same
+/// again on the entry's own requests.
 pub(super) fn work_per_entry() -> Work {
     Work(small_records() * Work::REMOVAL)
 }
@@ -66,7 +67,7 @@ pub(super) struct Sweep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// Deletes the records that a purge selects. If the flag is set, [`Self::Pending`] follows.
+    /// Deletes the records that a purge selects. If the `bool` is true, the sweep then continues as [`Self::Pending`].
     Records(Purge, bool),
     /// Removes deleted messages from the pending messages of the stream's consumers. The fields are
     /// `(next consumer, next offset, purged subjects)`. The subjects are set only after a purge.
@@ -74,11 +75,11 @@ pub(super) enum Task {
     /// Updates the topic's groups after their pending records were deleted. The fields are
     /// `(next group, next offset, end offset)`. The end is exclusive.
     Jobs(Arc<str>, u64, u64),
-    /// Cancels the redriven jobs that match a purge, which would otherwise still be delivered from their dead letters.
-    /// Continues at the given consumer and at [`Purge::next`].
+    /// Cancels the redriven jobs that match a purge. Otherwise these jobs would still be delivered from their dead
+    /// letters. The `Key` is the next consumer to visit, and [`Purge::next`] is the next offset.
     Redriven(Key, Purge),
-    /// Finds the records whose jobs ended before the topic got `retention: done`. The fields are
-    /// `(next offset, owner)`. In a dead-letter topic, the owner is the consumer that wrote the letters.
+    /// Finds the records whose jobs had already ended when `retention: done` was set on the topic. The fields are
+    /// `(next offset to check, owner)`. For a dead-letter topic, `owner` is the consumer that wrote the letters.
     Ended(u64, Option<Key>),
     /// Deletes the messages that no consumer needs. The fields are `(next offset, again)`. If `again` is set, a second
     /// pass follows.
@@ -110,8 +111,8 @@ impl Sweeps {
         self.deleting.contains(topic)
     }
 
-    /// Returns how many more records the request in the entry `log_index` has deleted than its outcome reported.
-    /// Returns `None` while its sweeps are unfinished.
+    /// Returns the number of deleted records that a request's outcome did not count, because sweeps deleted them later.
+    /// `log_index` is the request's entry. Returns `None` until those sweeps have finished.
     pub(super) fn uncounted(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended

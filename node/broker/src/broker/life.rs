@@ -130,7 +130,8 @@ impl Broker {
         rejoin::run(&replica, &discovery).await
     }
 
-    /// Warns if this node has just founded its cluster. A node cannot tell a first start from a missing volume.
+    /// Logs a warning if this node has just founded a new, empty cluster. That may be an accident, because a missing
+    /// data volume looks the same as a first start.
     fn report_founding(&self) {
         let (own, formed) = (self.local.identity.raft_id(), self.local.identity.formed());
         let Some(formed) = formed.filter(|formed| formed.founding.members.contains_key(&own)) else {

@@ -185,8 +185,8 @@ impl Broker {
             groups,
         };
         for offset in dated_offsets(&report) {
-            // If `offset` is deleted, `fetch` returns the next record. Accept that substitute only if `offset` is a
-            // group's position, because it is then the group's oldest unfinished record.
+            // If the record at `offset` is deleted, `fetch` returns the next record. Use that record's time only if
+            // `offset` is a group's position: the next record is then the group's oldest unfinished one.
             let is_position = report
                 .groups
                 .iter()
@@ -229,7 +229,8 @@ fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<
     topics.last().map(|&(name, _)| name.clone())
 }
 
-/// Returns the offsets for [`TopicGroups::times`].
+/// Returns the offsets whose publish times go into [`TopicGroups::times`]: the offsets 1, 10, 100, … before the topic's
+/// end, the topic's start, and the position of each group.
 fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
     if report.groups.is_empty() {
         return Vec::new();

@@ -53,7 +53,7 @@ pub struct Start {
     pub commit: &'static str,
     pub machine: Machine,
     pub config: ClusterConfig,
-    /// What `cluster.yaml` says, with the retention and the limits.
+    /// A summary of this node's `cluster.yaml`, including the retention and the limits.
     pub file: FileSummary,
     /// The value of `cluster_id` in `cluster.yaml`.
     pub expected_cluster: Option<ClusterId>,
@@ -68,7 +68,7 @@ pub struct Start {
     pub form_without: Vec<String>,
     /// Whether a node without data may only join an existing cluster, and never forms a new one.
     pub join_only: bool,
-    /// The value of `--give-up-entry`.
+    /// The value of `--give-up-entry`: the index of a damaged log entry that the operator accepts to lose.
     pub given_up_entry: Option<u64>,
     pub identity: Identity,
     pub identity_path: PathBuf,

@@ -23,7 +23,7 @@ use crate::{
 
 /// The shortest and the longest pause between two rounds. An idle node waits for the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// Within these limits, the pause is this many times as long as the last round took.
+/// The pause between two rounds is the last round's duration times this factor, clamped to `PAUSES`.
 const PAUSE_FACTOR: u32 = 100;
 /// In one round, the leader reads at most `MOST_READS` records to learn their publish times, and stops after
 /// `READ_TIME`.
@@ -137,8 +137,8 @@ fn note_limits(facts: &mut Facts, lanes: &[ListedLane]) {
     facts.held_by = facts.held_by.or(why.filter(is_limit));
 }
 
-/// Reads publish times from the log, to fill in the age of each group's oldest job and how long its last started job
-/// has waited. Begins at `samples[first]`, and returns the index at which the next round continues.
+/// Reads publish times from the log, and fills in two facts for each group: the age of the oldest job, and how long the
+/// last started job had waited. Begins at `samples[first]`, and returns the index at which the next round continues.
 async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], first: usize) -> usize {
     let (mut reads, until) = (0, Instant::now() + READ_TIME);
     for at in (first..samples.len()).chain(0..first.min(samples.len())) {
@@ -181,8 +181,8 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // A node that started without groups may just have copied the cluster's whole history, so count its earlier losses
-        // now.
+        // If this node started without groups, count the earlier lost jobs only now. While catching up, the node may
+        // have copied the cluster's whole history, whose losses are not new.
         let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {

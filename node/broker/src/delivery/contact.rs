@@ -9,14 +9,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// A job that is sent within this time after a `TAKEN` counts as having reached the worker, without another `TAKEN`.
+/// For this long after the worker's `TAKEN` command, a newly sent job counts as received without a `TAKEN` of its own.
 const CONFIRMED_FOR: Duration = Duration::from_millis(5);
 /// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
 /// identifies such a library.
 const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PINGED_FOR: Duration = Duration::from_millis(1_500);
 
-/// See [`wiber_state::Holder::ends`].
+/// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ends`].
 type Ends = (u64, u64);
 
 /// The signs of life that a worker gives.
@@ -41,8 +41,8 @@ struct Signs {
     reached: u64,
     /// When the worker last sent a command.
     spoke: Option<Instant>,
-    /// The member's `(count of ended deliveries, delivery number of the last timeout)`, as last seen. `ack_timeout_ms`
-    /// is the group's timeout, as last seen.
+    /// The values last read from the group's state: the member's counters in `ended`, and the group's acknowledgement
+    /// timeout in `ack_timeout_ms`.
     ended: Ends,
     ack_timeout_ms: u64,
 }

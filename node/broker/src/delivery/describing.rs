@@ -13,7 +13,7 @@ use wiber_state::{Committed, Key, Query, Start};
 use super::letter;
 use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
 
-/// A list ends early when the records that were read for it have this size.
+/// A listing stops early after it has read this many bytes of records.
 const READ_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 1 << 20;
 /// The number of full error texts that are read at once. Together they take at most 2 MiB.
@@ -130,7 +130,8 @@ impl Replica {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
-                // Compare the ids, because a dead letter may come from a deleted topic of the same name.
+                // Use the card's error only if the card has the listed job's id. A dead letter may come from a deleted
+                // topic of the same name, and its offset then belongs to a different job.
                 view.errors
                     .last()?
                     .filter(|_| job.id.as_ref() == Some(&view.record.id))

@@ -24,15 +24,16 @@ use crate::{
 /// The pause before a record's last attempt is sent. A member may leave as soon as its previous acknowledgement is
 /// confirmed. Without the pause, the record could go to that member and become a dead letter without being processed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
-/// Before log format 4, an unreadable record comes back at once. So its member waits this long before it reads again.
+/// How long a member pauses after an unreadable record. Before log format 4, the record is redelivered at once, so the
+/// member would otherwise retry in a tight loop.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipEnd {
     /// The member must join again, perhaps at another node.
     NotLeader,
-    /// The member was removed and must join again. Either one of its records timed out although the member extends
-    /// their deadlines, or the leader considered its node lost.
+    /// The member was removed from the group and must join again. There are two causes: the leader considered the
+    /// member's node lost, or a member that normally extends its deadlines let a record time out.
     TimedOut,
     /// The group was deleted.
     NoSuchGroup,
@@ -73,7 +74,7 @@ pub struct Feed {
 pub enum News {
     /// The first and last offset of records that were deleted before their delivery.
     Skipped(u64, u64),
-    /// [`Feed::read`] has records.
+    /// There are records to send. The caller gets them with [`Feed::read`].
     Jobs,
 }
 
@@ -289,10 +290,11 @@ impl Feed {
         }
     }
 
-    /// Reads the next records, up to about `max_bytes`. The result may be empty. Any error except
-    /// [`FetchError::Incomplete`] ends the membership, and is blamed on this node rather than on a job. An unreadable
-    /// record causes an error only if the member is running no job and the cluster has other nodes, which may be able
-    /// to read it.
+    /// Reads the next records, up to about `max_bytes`. The result may be empty.
+    ///
+    /// Any error except [`FetchError::Incomplete`] ends the membership, and counts as this node's fault, not a job's.
+    /// An unreadable record is an error only if the member can try elsewhere: it runs no job, and the cluster has other
+    /// nodes.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();

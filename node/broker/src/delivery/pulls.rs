@@ -25,8 +25,8 @@ const WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
 const UNCOMMITTED_SEARCH: u64 = 512;
-/// A pull gives back the records beyond this size. The state can grant too much, because it knows only the average size of
-/// records without a key.
+/// Maximum size of the records that one pull returns. Further records are given back to the group. The state can grant
+/// more than this, because it only estimates the sizes of records without a key.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
 /// One semaphore per group, which lets `WATCHING_PULLS` waiting pulls watch the state at a time.
@@ -53,7 +53,7 @@ pub struct Pulled {
     replica: Arc<Replica>,
     pub(crate) key: Key,
     pub(crate) token: u64,
-    /// Whether the log may have given records to the pull.
+    /// Whether the pull may hold records in the replicated state. If so, dropping this value must give them back.
     pub(crate) may_hold: bool,
     jobs: Vec<Job>,
 }
@@ -87,7 +87,8 @@ impl Pulled {
             Some((group.id, group.definition.settings.ack_timeout_ms, grants))
         };
         let mut applied = replica.watermarks.applied();
-        // If the wait times out, this node is behind, and the records go back.
+        // Wait until this node has applied the pull. If this node lags too far, the read fails below with `Incomplete`,
+        // and the records are given back to the group.
         drop(
             timeout(
                 replica.timings.read_index,
@@ -140,8 +141,8 @@ impl Replica {
     ) -> Result<Option<Prospect>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
-            // If the group exists in its form from before log format 3, commit the pull anyway. That switches the log
-            // format, which converts the group.
+            // The group may still be stored in `state.groups`, as before log format 3. In that case, report no
+            // obstacle: committing the pull switches the log format, and the switch converts the group.
             let old = state.groups.get(&key.topic, &key.name);
             return old
                 .map(|_| None)

@@ -118,8 +118,8 @@ impl Replica {
         }))
     }
 
-    /// Returns the serial of the job `id` among the jobs that were enqueued before the queue began to keep cards. Their
-    /// ids must be read from the log, and are cached in `older_ids`.
+    /// Looks up the serial of the job `id`. Searches only the jobs that were enqueued before the queue began to keep
+    /// cards. The ids of those jobs are read from the log, and cached in `older_ids`.
     async fn serial_of_older(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

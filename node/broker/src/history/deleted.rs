@@ -133,7 +133,8 @@ impl Marks {
                     mark => mark?,
                 };
                 let Some(mark) = mark else {
-                    // The entry is damaged, or the log was changed in the meantime. Begin anew with the next deletion.
+                    // The mark is unreadable, because the entry is damaged or the log has changed meanwhile. Discard
+                    // all marks. The next deletion of entries starts a new list.
                     *self = Self::default();
                     return Ok(());
                 };

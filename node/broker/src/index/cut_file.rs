@@ -78,7 +78,8 @@ fn read_intact(dir: &Path, disk: &dyn Disk, needed: Option<u64>) -> io::Result<(
     })
 }
 
-/// Says what is wrong if the index in `dir` cannot be opened without the snapshot of another node. Blocks.
+/// Returns an error text if the log was cut but `dir` has no intact snapshot for the cut. The index can then be opened
+/// only with a snapshot from another node. Blocks.
 pub(crate) fn lost_cut(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String> {
     let (_, purged) = log.purged()?;
     Some(read_intact(dir, disk, Some(purged)).err()?.to_string())
@@ -139,7 +140,9 @@ impl Index {
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid)?, bytes.len());
         let mut known = KnownCut::new(checkpoint, bytes);
-        // Keep the spare file if it was the only intact copy. The scrubber then repairs the main file.
+        // If the snapshot was read from the spare file, leave that file alone: it is the only intact copy until the
+        // scrubber repairs the main file. Otherwise keep the spare file only if the snapshot is large and the checksums
+        // match.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
                 known.spare = None;

@@ -24,8 +24,8 @@ pub(crate) struct Opened {
     pub index: Index,
     /// The newest state in the files that is not ahead of the log. The caller must apply the later log entries to it.
     pub state: State,
-    /// One message for each segment file that was deleted because it is damaged or ends after the log, with its path
-    /// and the reason, oldest segment first. Applying the log entries again rebuilds the segments.
+    /// One message, with path and reason, for each segment file that was deleted, oldest first. A file is reported if
+    /// it was damaged or reached beyond the log's end. Applying the log entries again rebuilds the segments.
     pub dropped: Vec<String>,
 }
 
@@ -99,9 +99,9 @@ pub(crate) fn open(
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
-        // The last process may have stopped before it finished this cut, so the cut is done again. If its snapshot is
-        // on disk already, the job must not wait for `cut_entry`: a node that received the snapshot may still lack that
-        // entry.
+        // Repeat the last cut, because the previous process may have stopped in the middle of it. Wait for the log
+        // entry `cut_entry` only if the cut's snapshot is not on disk yet. A node that received the snapshot from
+        // another node may not have that entry.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.resume(Job::Cut {
             at,

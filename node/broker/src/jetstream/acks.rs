@@ -4,7 +4,7 @@ use wiber_protocol::{line::check_topic, quantity::json_rounded_up, stream_op::Ac
 
 use super::times::parse_duration;
 
-/// The message that the reply subject of a delivery names.
+/// The parsed reply subject of a delivery. It identifies the message to acknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckSubject<'a> {
     pub stream: &'a str,

@@ -33,7 +33,7 @@ pub(crate) enum ElectionCause {
     Outage { leader: RaftId, silence: Elapsed },
 }
 
-/// The notes about this node's newest candidacy.
+/// The cause of the last election that this node started, and the votes that it received. Each is stored with its term.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
     cause: Mutex<Option<(u64, ElectionCause)>>,

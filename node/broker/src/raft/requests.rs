@@ -50,9 +50,9 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // The engine waives its lease only for a transfer by the leader that it follows. The request does not name
-            // that leader, so fill in the current one. This is safe: Wiber has no lease reads, so a lease only avoids
-            // needless elections.
+            // During the leader's lease, the engine grants a vote only if the request says that this very leader is
+            // handing over. Wiber's request does not name a leader, so fill in the one that this node follows. This is
+            // safe: no read relies on the lease, which only avoids needless elections.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(stopped)?);
         }

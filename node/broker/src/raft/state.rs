@@ -86,7 +86,7 @@ impl<'a> RaftState<'a> {
         nodes.map(|(id, member)| (RaftId(*id), member))
     }
 
-    /// Returns the members, sorted by name, as nodes report them.
+    /// Returns the members in the form used by status reports, sorted by name.
     pub(crate) fn member_list(self) -> Vec<MemberStatus> {
         let voters: BTreeSet<RaftId> = self.voters().collect();
         let mut members: Vec<MemberStatus> = self
@@ -206,7 +206,8 @@ impl RaftStateWatch {
 #[derive(Clone)]
 pub(crate) struct LeadershipWatch(watch::Receiver<()>);
 
-/// Returns what a [`LeadershipWatch`] watches, from either kind of the engine's metrics.
+/// Extracts the fields that a [`LeadershipWatch`] compares. This is a macro because the engine has two metrics types
+/// with these fields.
 macro_rules! leadership {
     ($receiver:expr) => {{
         let of = $receiver.borrow_watched();
@@ -216,8 +217,8 @@ macro_rules! leadership {
 }
 
 impl LeadershipWatch {
-    /// Starts the task that wakes all clones. The task filters the engine's own watch, which also fires for each append
-    /// on a follower.
+    /// Creates the watch, and starts a task that wakes all its clones when the leadership changes. The engine's own
+    /// watch cannot be used directly, because on a follower it also fires for each append.
     pub(super) fn start(engine: &Engine) -> Self {
         let (mut server, mut state) = (engine.server_metrics(), engine.metrics());
         let (changed, watch) = watch::channel(());

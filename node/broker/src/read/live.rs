@@ -80,7 +80,8 @@ impl LiveReader {
         };
         let log_index = entry.log_id.index;
         let mut tables = None;
-        // The index may need a file, which is read without the lock. The state can change meanwhile, so ask again.
+        // Look up the entry in the index. If that needs an index file, release the state's lock to read the file. Then
+        // repeat the lookup, because the state may have changed meanwhile.
         let (state, note) = loop {
             let state = self.state.read();
             if log_index < state.index.first_index() {

@@ -12,9 +12,9 @@ use crate::replica::Replica;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
-    /// Waits until the committed rollups in `streams` have deleted all older messages. A rollup's outcome does not say
-    /// whether it started a sweep, so every stream is checked. Gives up if this node cannot follow the log, because the
-    /// rollup messages are stored anyway.
+    /// Waits until the committed rollups in `streams` have finished. A rollup is a NATS message that deletes older
+    /// messages. Its outcome does not say whether it started a sweep, so every stream is checked. Returns early without
+    /// an error if this node cannot catch up, because the rollup messages are already stored.
     pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
         if self.await_read_index().await.is_ok() {
             let (removed, log_index) = (0, self.applied_index());

@@ -11,7 +11,8 @@ use crate::replica::Replica;
 pub(crate) const NAMES_PER_LOCK: usize = 1_024;
 
 impl Replica {
-    /// Describes up to `limit` requested topics whose names sort after `after`. `pattern` shortens the search.
+    /// Describes up to `limit` topics that pass `is_requested` and whose names sort after `after`. Only the names with
+    /// the literal prefix of `pattern` are visited.
     pub(crate) async fn topics(
         &self,
         pattern: Option<&Pattern>,

@@ -111,7 +111,8 @@ impl Addresses {
         waiting.insert(id, member);
     }
 
-    /// Lets [`Self::of`] return noted addresses as a last resort, until the next [`Self::admit`].
+    /// Lets [`Self::of`] fall back on the addresses in `waiting`, whose nodes are not known to be members. The next
+    /// [`Self::admit`] turns the fallback off.
     pub(crate) fn try_noted(&self) {
         self.tries_noted.store(true, Ordering::Relaxed);
     }
@@ -129,7 +130,7 @@ impl Addresses {
         }
     }
 
-    /// Compares the address of this node with the one in the membership, which is `stored`.
+    /// Sets `is_at_home` if this node's actual address (`own`) equals its address in the membership (`stored`).
     pub(crate) fn check_own(&self, own: &Member, stored: &Member) {
         self.is_at_home.store(own == stored, Ordering::Relaxed);
     }

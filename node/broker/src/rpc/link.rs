@@ -54,7 +54,8 @@ const RTT_MAX_AGE: Duration = Duration::from_secs(10);
 pub(crate) struct Local {
     /// The name and the address under which other nodes know this node.
     pub member: Member,
-    /// A random number of this process, see [`Hello::run`].
+    /// A random number that identifies this process. It reveals two processes with the same Raft id, see
+    /// [`Hello::run`].
     pub run: u64,
     /// Why another member refuses to work with this process: it uses a copy of a data folder that is in use. The node
     /// then stops.
@@ -143,7 +144,7 @@ impl Connected {
 
 struct Shared {
     name: String,
-    /// The peer's address in the membership, or where another node said that it is.
+    /// The peer's last known address, from the membership or as reported by another node.
     stored: Mutex<Member>,
     connected: Mutex<Option<Arc<Connected>>>,
     presence: watch::Sender<Presence>,

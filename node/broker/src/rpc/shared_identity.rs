@@ -86,7 +86,8 @@ impl SharedIdentity {
         self.0.awaited.read().iter().any(|member| member.name == name)
     }
 
-    /// Returns whether this node began a cluster on an earlier log, and the node `name` has not joined it yet.
+    /// Returns whether this cluster was founded on an earlier cluster's log, and still waits for the node `name` to
+    /// join.
     pub(crate) fn awaits_return_of(&self, name: &str) -> bool {
         self.0.continues_log && self.is_awaited(name)
     }
@@ -118,7 +119,8 @@ impl SharedIdentity {
         self.0.stored.lock().log_started
     }
 
-    /// Returns the log that this node's cluster continues, if it began on the log of an earlier cluster.
+    /// If this cluster was founded on the log of an earlier cluster, as after a restore, returns the description of
+    /// that log.
     pub(crate) fn continued_log(&self) -> Option<ContinuedLog> {
         self.0.stored.lock().continued_log
     }

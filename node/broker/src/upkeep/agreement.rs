@@ -25,7 +25,8 @@ use crate::{
 
 /// How often the other members are asked.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A warning is logged when it has lasted this many periods, because the machines get a new file one after the other.
+/// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
+/// `cluster.yaml` is rolled out to one machine after another.
 const QUIET_PERIODS: u32 = 5;
 /// Voters with an older release cannot report their `cluster.yaml`. For this long after its start, a node waits for
 /// their upgrade before it shortens the retention without their answers. A longer wait could fill the disks.
@@ -107,7 +108,8 @@ impl Replica {
         Some(())
     }
 
-    /// Updates this node's maximum message size from the known files, and returns how the files differ.
+    /// Updates this node's maximum message size from the members' last known `cluster.yaml` files. Returns the
+    /// differences between those files.
     pub(crate) fn apply_files(&self) -> Arc<Comparison> {
         let (agreement, membership) = (self.agreement(), self.raft.state(|state| state.membership()));
         agreement.set_max_message_bytes(self.agreed().policy.max_message_bytes);
@@ -122,7 +124,8 @@ impl Replica {
         comparison
     }
 
-    /// Returns the settings that follow from the voters' files and the log. The caller must hold no lock of the state.
+    /// Computes the cluster's retention and limits from the voters' `cluster.yaml` files and the committed settings.
+    /// The caller must not hold the state's lock.
     pub(crate) fn agreed(&self) -> Agreed {
         let (own, membership) = (
             self.agreement().own(),
@@ -179,9 +182,9 @@ impl Replica {
         poll.decide(policy, limits, max_ended_jobs)
     }
 
-    /// Returns whether this node's `cluster.yaml` may be outdated. That is assumed for the only voter of a restored or
-    /// forced cluster, until the file names the new `cluster_id`. Always false before `POLICY_FORMAT`, where the log
-    /// stores no retention to fall back on.
+    /// Returns whether this node's `cluster.yaml` may be outdated. The file is suspect if this node is the only voter
+    /// of a restored or forced cluster, and the file does not name the new `cluster_id` yet. Always false before
+    /// `POLICY_FORMAT`, because the log then stores no retention to use instead.
     fn may_have_stale_file(&self) -> bool {
         let is_named = |id: ClusterId| self.agreement().own().keys.get("cluster_id") == Some(&id.to_string());
         self.agreement().continues_log
@@ -190,7 +193,8 @@ impl Replica {
             && !self.links.cluster_id().is_some_and(is_named)
     }
 
-    /// As the leader of `term`, commits those agreed settings that differ from the log's.
+    /// Commits each setting from `Self::agreed` whose value differs from the value in the replicated state. `term` is
+    /// the term in which this node leads.
     pub(crate) async fn commit_agreed(&self, term: u64) {
         let Agreed {
             policy,

@@ -34,7 +34,8 @@ pub(crate) const PERIOD: Duration = Duration::from_millis(250);
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The approximate number of bytes that a record takes in the log beyond its [`wiber_protocol::record::Record::size_bytes`].
 pub(crate) const RECORD_BYTES: u64 = 48;
-/// Queues count as starved for this long after a refusal. Workers retry within this time, which renews the state.
+/// Queues count as starved for this long after a worker's write was refused. Workers retry sooner, so the queues stay
+/// starved as long as the refusals continue.
 const STARVED_TIME: Duration = Duration::from_secs(10);
 /// How long a disk counts as recently full. While its queues are worked off, a disk alternates between full and not full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
@@ -43,8 +44,8 @@ const RECOVERY_TIME: Duration = Duration::from_mins(10);
 /// ones. [`super::purpose`] has the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// A large result of a job. A job can end without its result, so the result must leave the space for ending all other
-    /// jobs.
+    /// Storing a job's large result. A job can end without its result, so this write must leave enough space to end all
+    /// other jobs.
     LargeResult,
     /// Messages that a job needs to make progress: the messages of a finish, dead letters, and due delayed messages.
     Storing,
@@ -83,15 +84,15 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The space that the log reserves for consuming the work queues.
     pub(crate) extra_bytes: AtomicU64,
-    /// The part of the log's reserve that is set aside for the next cut's snapshot. It is needed because, on a full
-    /// disk, the first cut uses up the index's own reservation.
+    /// The bytes of the log's reserve that are set aside for the next cut's snapshot. The index also reserves space for
+    /// a snapshot, but on a full disk that space lasts for only one cut.
     pub(crate) promised_bytes: AtomicU64,
-    /// The extra bytes that later snapshots need beyond `promised_bytes`. Cleaning may use them for copies, because the
-    /// cut returns that space.
+    /// How many bytes later snapshots will need in addition to `promised_bytes`. Cleaning may borrow this space for
+    /// copied records, because the following cut frees the space again.
     pub(crate) growth_bytes: AtomicU64,
     /// The free space plus the space of the log, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
-    /// While this node leads, the spare bytes that a majority has.
+    /// The number of spare bytes that each node of some majority still has. Only meaningful while this node leads.
     of_majority: Mutex<u64>,
     /// While this node leads, the last answers of the other members.
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
@@ -101,7 +102,7 @@ pub(crate) struct DiskSpace {
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,
     /// The running total of the bytes passed to `spend`.
     spent_bytes: AtomicU64,
-    /// When the reserve last had no room for the work of a queue.
+    /// When a worker's write was last refused because the reserve had no room.
     starved_at: Mutex<Option<Instant>>,
     /// When this node last knew of full disks.
     full_at: Mutex<Option<Instant>>,
@@ -138,13 +139,15 @@ impl DiskSpace {
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
-        // Keep room for a whole step of cleaning. After a cut inside a file, no space returns until the next step.
+        // Keep room for a whole step of cleaning. A cut in the middle of a log file frees no disk space, so the next
+        // step must still fit.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             Purpose::LargeResult => step_bytes + extra_bytes,
-            // If cleaning cannot run anyway, keep no room for it. Only consuming jobs can help then.
+            // If a step of cleaning no longer fits anyway, let `Consuming` use that step's room. Finishing jobs is then
+            // the only way to make progress.
             Purpose::Consuming if lacks_step => 0,
             Purpose::Storing | Purpose::Retrying | Purpose::Consuming => step_bytes,
             Purpose::Copies if self.budget(Purpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
@@ -167,14 +170,14 @@ impl DiskSpace {
         *self.starved_at.lock() = Some(Instant::now());
     }
 
-    /// Returns whether the work of a queue waits for room in the reserve.
+    /// Returns whether the queues are starved: a worker's write was recently refused because the reserve had no room.
     pub(crate) fn is_starved(&self) -> bool {
         let starved_at = *self.starved_at.lock();
         starved_at.is_some_and(|at| at.elapsed() < STARVED_TIME) && self.is_full()
     }
 
-    /// Subtracts `bytes` that this leader appends from the majority's spare space, because the members report only
-    /// periodically.
+    /// Subtracts the `bytes` that this leader appends from `of_majority`. This keeps the estimate of the spare space
+    /// current between the members' periodic reports.
     pub(crate) fn spend(&self, bytes: u64) {
         let mut of_majority = self.of_majority.lock();
         self.spent_bytes.fetch_add(bytes, Relaxed);
@@ -206,13 +209,14 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower spends its reserve to replace its log with a snapshot from `leader`. The follower then
-    /// lacks its records for a while, so this is not done for a small log.
+    /// Returns whether this follower is willing to spend its reserve on replacing its log with a snapshot from
+    /// `leader`. After the replacement, the follower lacks its records for a while. A small log is not worth that, so
+    /// the result is then false.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
 
-    /// Returns the smallest size at which a log file is ended early, which is the smallest step of cleaning.
+    /// Returns the size of the smallest step of cleaning, in bytes. A log file is never ended early below this size.
     pub(crate) fn smallest_step(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
@@ -239,7 +243,8 @@ impl DiskSpace {
         self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
     }
 
-    /// Returns how many bytes this follower accepts from `leader` on a full disk, whatever the entries contain.
+    /// Returns how many bytes of entries, of any kind, this follower accepts from `leader` while its disk is full.
+    /// Returns 0 unless `leader` has permitted it to spend the reserve.
     pub(crate) fn budget_of(&self, leader: RaftId) -> u64 {
         if self.is_refusing(leader) {
             self.budget(Purpose::Replication)
@@ -258,7 +263,8 @@ impl DiskSpace {
         refusing.is_some_and(|(id, until)| id == leader && Instant::now() < until)
     }
 
-    /// Returns this node's disk report for `leader`, and notes whether that leader allows it to spend the reserve.
+    /// Answers the leader's poll with this node's disk report. If `spends_reserve` is set, also records that `leader`
+    /// permits this node to use its reserve for a short time.
     pub(crate) fn answer(&self, leader: RaftId, spends_reserve: bool, timings: &Timings) -> DiskReport {
         let until = Instant::now() + 2 * (PERIOD + timings.comparison);
         *self.refusing_leader.lock() = spends_reserve.then_some((leader, until));
@@ -284,8 +290,8 @@ impl DiskSpace {
         self.own_spare_bytes(purpose).min(*self.of_majority.lock())
     }
 
-    /// Returns this node's spare bytes for `purpose`. Only deletions and their replication may use the space that is
-    /// promised to the snapshot.
+    /// Returns how many bytes this node's disk has left for `purpose`. The bytes set aside for the next snapshot
+    /// (`promised_bytes`) are included only for topic changes, such as deletions, and for replication.
     fn own_spare_bytes(&self, purpose: Purpose) -> u64 {
         if self.log.has_disk_space() {
             return UNLIMITED;
@@ -300,8 +306,9 @@ impl DiskSpace {
     }
 }
 
-/// Corrects the capacity of a disk that is full because of a user's quota, which the file system's free space does not show.
-/// A quota is assumed if a full disk reports more room than the reserve of a new file needs.
+/// Lowers the reported capacity to the log's size if a user quota seems to be exhausted. The file system's free space
+/// does not reflect quotas. So a quota is assumed if the disk is full but reports more than four times `reserve_bytes`
+/// of room.
 fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
     if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
         report.capacity_bytes = report.log_bytes;

@@ -72,7 +72,7 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether costly filters, and visits that find nothing, count towards the work of an entry.
+    /// Whether an entry's work budget is also charged for expensive filters, and for visits that find nothing.
     pub(crate) fn weighs_all_work(self) -> bool {
         self >= Self::Format4
     }
@@ -94,14 +94,14 @@ impl Era {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether the settings of the lane `a` also apply to a lane such as `a.b`, which is left over from a higher value
-    /// of `lanes`. Before log format 5, `a.b` got the settings only when a node restarted.
+    /// Whether the settings of the lane `a` also apply at once to a leftover lane `a.b`. Such a lane remains when the
+    /// setting `lanes` is lowered. Before log format 5, `a.b` got the settings only when a node restarted.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a consumer continues with later jobs at once when its next jobs are deleted. This concerns consumers
-    /// with limits but without the setting `lanes`. Before log format 5, they waited for the topic's next change.
+    /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, a consumer
+    /// with limits but without the setting `lanes` waited for the topic's next change.
     pub(crate) fn sorts_after_review(self) -> bool {
         self >= Self::Format5
     }

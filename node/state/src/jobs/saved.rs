@@ -1,4 +1,4 @@
-//! The forms in which index segments and snapshots hold the records of jobs.
+//! The types in which index segments and snapshots store the cards and registers of jobs.
 
 use std::sync::Arc;
 

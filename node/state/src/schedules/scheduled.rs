@@ -24,7 +24,7 @@ const WITH_RUNS: u8 = 0;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scheduled {
     pub schedule: Arc<Schedule>,
-    /// The log entry that last changed the schedule, its plan or its pause.
+    /// The index of the log entry that last changed, replanned, paused or resumed the schedule.
     pub revision: u64,
     pub plan: Plan,
     /// When the last run was due, and what became of it.

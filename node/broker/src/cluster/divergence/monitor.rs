@@ -68,7 +68,8 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
         } else {
             RETRY_PAUSE
         };
-        // A new connection ends the pause.
+        // Wait until the next comparison. Wake early if the connection changes, so that a new connection is checked at
+        // once.
         drop(tokio::time::timeout(pause, presence.changed()).await);
     }
 }
@@ -113,8 +114,9 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
     Ok(())
 }
 
-/// Hands leadership over to the member `id` if it has committed entries that this leader lacks. Without this, the leader
-/// would commit other entries in their place. Only restored data folders make such a leader possible.
+/// If this node leads but lacks entries that the member `id` has committed, hands leadership over to that member.
+/// Otherwise this node would commit different entries at the same indexes. This situation arises only after a data
+/// folder was restored.
 async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
     let Some(missing) = committed.filter(|committed| !replica.log.has(*committed)) else {
         return;
@@ -218,7 +220,7 @@ async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result
     })
 }
 
-/// Asks the member `id` for marks of its committed log.
+/// Asks the member `id` for the marks (term, checksum and running hash) of its committed entries at the indexes `at`.
 async fn request(
     replica: &Replica,
     link: &Link,

@@ -20,13 +20,13 @@ pub(super) struct Look {
     pub has_unflushed: bool,
     /// Whether the disk or the table of open files is full. The log's writer may then wait for room.
     pub is_full: bool,
-    /// Whether the Lamport clock has given up waiting for the disk.
+    /// Whether the Lamport clock has timed out while waiting for its write to the disk.
     pub is_ceiling_late: bool,
     pub calls: Vec<Call>,
 }
 
 pub(super) struct Judge {
-    /// See [`crate::timings::Timings::disk_hang`].
+    /// The disk counts as hung when the log has waited this long for a flush ([`crate::timings::Timings::disk_hang`]).
     limit: Duration,
     last_flush: u64,
     flushed_at: Duration,
@@ -34,10 +34,10 @@ pub(super) struct Judge {
     idle_at: Duration,
     /// When the unanswered probe began.
     probed_at: Option<Duration>,
-    /// When each open call was first seen.
+    /// The disk calls that have not returned yet, each with the time at which it was first seen.
     calls: BTreeMap<u64, Duration>,
-    /// Whether the disk has hung and has not yet passed a quick probe. Without this test, a disk whose flushes all exceed the
-    /// limit would return to service after each flush.
+    /// Set when the disk hangs, and cleared when a probe finishes quickly. A completed flush is not proof enough: a
+    /// disk that is always too slow would then return to service after each flush.
     lacks_proof: bool,
     /// For how long the log has waited for a flush.
     pub stalled: Duration,

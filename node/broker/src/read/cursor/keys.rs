@@ -23,8 +23,8 @@ pub(super) struct FollowedKeys {
 
 impl FollowedKeys {
     pub(super) fn new(replica: &Replica, topic: &str, keys: Keys) -> Self {
-        // The watch takes patterns, and a literal key matches itself as a pattern. The exception is a key with parts
-        // after a `>`, so drop those parts.
+        // Turn `keys` into a pattern for the watch. A literal key is normally a pattern that matches itself. But `>`
+        // must be the last part of a pattern, so cut the key after its first `>` part.
         let mut parts: Vec<&str> = keys.as_str().split('.').collect();
         if let Some(at) = parts.iter().position(|part| *part == ">") {
             parts.truncate(at + 1);

@@ -71,8 +71,8 @@ impl TopicCursor {
                     filter: table.filter,
                     end: table.last + 1,
                     limit: SELECTED_RECORDS,
-                    // Always check that the topic was not recreated, even at offset 1. `table.last` would be wrong for
-                    // a new topic.
+                    // Pass `created_index` even when reading from offset 1, so that the query detects a deleted and
+                    // recreated topic. `table.last` would be wrong for the new topic.
                     created_index: table.unread.created_index,
                     ..self.query()
                 };

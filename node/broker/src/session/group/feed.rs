@@ -17,7 +17,7 @@ use crate::{
 
 /// Maximum size of a page, in bytes of record bodies.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-/// What a job's line usually adds to its record, in bytes.
+/// The typical size of a job's `RECORD` line beyond the size of the record itself, in bytes.
 const LINE_BYTES: usize = 384;
 
 /// The next output for a member's client.

@@ -106,8 +106,9 @@ async fn read_back(
     }
 }
 
-/// Returns where the last lines that fit in `max_bytes` begin. `starts` has the start of each line, and `end` is the
-/// end of the text. If `needs_one` is true, the last line is included even if it is too long.
+/// Finds the longest run of whole lines at the end of a text that fits in `max_bytes`, and returns its start position.
+/// `starts` has the start of each line, and `end` is the text's length. With `needs_one`, the last line is included
+/// even if it is too long.
 fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
     let fits = starts.partition_point(|start| end - start > max_bytes);
     match starts.get(fits) {

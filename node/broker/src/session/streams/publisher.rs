@@ -92,7 +92,7 @@ impl Publisher {
         &self.session
     }
 
-    /// Takes a message if a stream stores its subject.
+    /// Handles a published message if a stream stores its subject. Returns whether the message was handled.
     pub fn publish(&mut self, message: &Allowed<'_>, answer: impl FnOnce(&str, Answer<'_>)) -> bool {
         let Some((target, moment)) = self.target(message.subject).filter(|_| message.is_public()) else {
             return false;
@@ -261,8 +261,8 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
-        // A delivery keeps its original subject. If the target stream stores that subject, the copy could loop or bypass the
-        // rights to the subject, so it is dropped.
+        // Do not copy a consumer's delivery into its own stream, or into a stream that stores the delivery's subject. A
+        // delivery keeps its original subject, so the copy could loop or bypass the rights to that subject.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

@@ -93,13 +93,14 @@ impl Replica {
         }
     }
 
-    /// Returns the entry up to which an erasure must still delete the log.
+    /// Returns the log index up to which the running erasure deletes the log, or `None` if no erasure runs.
     pub(super) fn unerased(&self) -> Option<u64> {
         let unerased = self.state.read().upkeep.unerased();
         unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
     }
 
-    /// Returns the target entry of the running erasure. Without an erasure, returns the last cut, or 0.
+    /// Returns the log index up to which the running erasure deletes the log. If no erasure runs, returns the index of
+    /// the last cut, or 0 if there was none.
     pub(crate) fn erases_up_to(&self) -> u64 {
         let cut = || Some(self.state.read().upkeep.cut?.index);
         self.unerased().or_else(cut).unwrap_or(0)

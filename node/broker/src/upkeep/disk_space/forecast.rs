@@ -7,17 +7,18 @@
 use std::{collections::VecDeque, time::Duration};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(5);
-/// The stretches in which a steady growth is looked for, in samples: from half a minute to an hour.
+/// The lengths of the stretches that are checked for steady growth, in samples: from half a minute to an hour.
 const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
-/// A stretch of samples forecasts at most this multiple of its own length. So an hour of samples can warn a day ahead.
+/// How far ahead a forecast may look, as a multiple of the time that its samples cover. So an hour of samples can warn
+/// a day ahead.
 const REACH: u64 = 24;
-/// Growth caused by other programs counts only in stretches of at least this many samples (ten minutes).
+/// The shortest stretch, in samples (ten minutes), in which the forecast also counts the disk use of other programs.
 const OF_OTHERS: usize = 120;
-/// In stretches shorter than `OF_OTHERS`, the disk's growth counts only up to this multiple of the node's own growth.
-/// That allows for several nodes on one disk.
+/// The most nodes that are assumed to share one disk. In stretches shorter than `OF_OTHERS`, the disk's growth is
+/// capped at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
-/// If live records take less than half of the disk, it counts as nearly full when the room is below both this size and
-/// a tenth of the disk.
+/// A disk counts as nearly full if its room is below this size and also below a tenth of the disk. This rule applies
+/// only while live records take less than half of the disk.
 const LOW_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +77,8 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
     let rise =
         |[first, middle, last]: [u64; 3]| middle.saturating_sub(first).min(last.saturating_sub(middle));
     let live = peaks(|sample| sample.live_bytes);
-    // Count growth only above all earlier peaks. Retention deletes in steps, so even a bounded log grows between them.
+    // Count the growth of live records only if their size exceeds all earlier peaks. Retention deletes in steps, so
+    // even a bounded log grows between two deletions.
     let is_new_peak = live[1] > peak(earlier, |sample| sample.live_bytes);
     let own = if is_new_peak { rise(live) } else { 0 };
     let mut room = peaks(|sample| sample.room_bytes);
@@ -95,8 +97,8 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
         .checked_div(own.max(of_all))
 }
 
-/// Returns the seconds until the disk is full at the average growth. `None` unless messages fill three quarters of the
-/// space available to them, and deletions do not keep up.
+/// Returns the seconds until the disk is full, at the average growth rate. Returns `None` if messages fill at most
+/// three quarters of their available space, or if deletions keep up with new messages.
 fn mostly_used(samples: &[Sample]) -> Option<u64> {
     let (first, now) = (samples.first()?, samples.last()?);
     let older = &samples[..samples.len() / 2];

@@ -26,7 +26,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// What a request will do.
+/// The changes that a step request will make. They are decided before anything is stored.
 #[derive(Default)]
 pub(super) struct Plan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.

@@ -95,8 +95,8 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Searches up to `most` pending jobs for the errors and keys of deleted records. After the last pending job, also
-    /// searches the backlog's unlocked keys.
+    /// Finds the error texts and keys that this consumer still stores for deleted records. Visits up to `most` pending
+    /// jobs. After the last pending job, also checks the backlog's unlocked keys.
     fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
         let is_gone = |key: &str| {
             walk.with_keys
@@ -105,8 +105,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        // The search for errors can usually stop at the topic's start. A job ends or loses its error as soon as its
-        // record is deleted, unless a dead letter holds a copy of the record.
+        // If only errors are erased, it is usually enough to visit the offsets below `log_start_offset`. Above that
+        // offset, deleting a record at once ends its job or clears the job's error. The exception is a job with a copy
+        // in a dead letter.
         let end = if walk.with_keys || self.pending().has_copies() {
             u64::MAX
         } else {

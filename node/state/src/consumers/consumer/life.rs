@@ -30,7 +30,7 @@ use crate::{
     shift::Shift,
 };
 
-/// A counted delivery of one message.
+/// One delivery of a message, with its attempt number and its delivery number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub offset: u64,
@@ -257,7 +257,7 @@ impl Consumer {
         })
     }
 
-    /// Queues a report for the cards of jobs, if the consumer belongs to a queue that keeps cards.
+    /// Queues `report`, from which a job's card is updated later. Does nothing unless the consumer's queue keeps cards.
     pub(crate) fn tell_records(&mut self, report: Report, context: &Context<'_>) {
         if context.has_records {
             self.reports.push(report);

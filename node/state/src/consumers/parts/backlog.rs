@@ -58,7 +58,7 @@ pub(crate) struct Backlog {
     kind: Kind,
     era: Era,
     definition: Arc<ConsumerDefinition>,
-    /// See [`ConsumerStart::newest_below`].
+    /// Below this offset, only the newest record of each key is delivered ([`ConsumerStart::newest_below`]).
     newest_below: u64,
     /// The search for the next new record begins at this offset.
     next: u64,
@@ -72,12 +72,13 @@ pub(crate) struct Backlog {
     /// The jobs that run at the same time as other jobs of their key, because they started before `order: key` was set. They
     /// are listed in the queue of their key's lock. That lock has no owner until the last such job stops.
     out_of_turn: BTreeSet<u64>,
-    /// `None` without lanes, limits and priorities.
+    /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: Special,
     skips: Skips,
-    /// The number of jobs that the search has reached during the current change. The ledger adds them to its total.
+    /// How many jobs the search (the cursor in the topic) has reached since the last `take_found`. After each change of
+    /// the consumer, the ledger adds this number to its total of jobs.
     found: i64,
 }
 
@@ -168,14 +169,14 @@ impl Backlog {
         self.next = self.next.max(offset);
     }
 
-    /// Returns whether the backlog uses key locks or lanes. If so, the search must not be moved forward from outside,
-    /// because it has to note where the records of each key or lane begin.
+    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the search jump forward: the
+    /// search has to see the records in order to note where each key or lane begins.
     pub(crate) fn has_order(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns the offset to which the search may jump, given that a node has found no new job below `offset`. The jump
-    /// stops at the first cancelled job.
+    /// Returns how far the search may jump ahead after a node has found no new job below `offset`. The jump stops at
+    /// the first cancelled job. With key locks or lanes, the search may not jump at all.
     pub(crate) fn skipped_to(&self, offset: u64) -> u64 {
         if self.has_order() {
             return self.next;
@@ -219,8 +220,8 @@ impl Backlog {
         self.is_idle
     }
 
-    /// Marks the backlog as idle if `has_nothing_to_do` is set and only a new record that matches the filter can create
-    /// work.
+    /// Sets `is_idle` if the caller has found no work (`has_nothing_to_do`), and only a new matching record can create
+    /// work. That requires a filter, no locks, no lanes, and a search that is at the topic's end.
     pub(crate) fn idle_if(&mut self, has_nothing_to_do: bool, source: Source<'_>) {
         self.is_idle = has_nothing_to_do
             && !self.definition.filters.is_empty()
@@ -251,8 +252,8 @@ impl Backlog {
         self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the passed jobs that wait in a lane or whose key is unlocked again.
-    /// Returns `None` if there are no such jobs.
+    /// Returns a lower bound for the offsets of two kinds of passed jobs: jobs that wait in a lane, and jobs whose key
+    /// is unlocked again. Returns `None` if there are neither.
     pub(crate) fn first_free(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -289,8 +290,8 @@ impl Backlog {
         self.skips.add(first, last);
     }
 
-    /// Reports the offsets between `from` and the topic's start to the members as deleted before their delivery, if
-    /// there are any.
+    /// If `from` is below the topic's first stored offset, tells the members that the records in between were deleted
+    /// before their delivery.
     fn tell_skip(&mut self, from: u64, source: Source<'_>) {
         self.skips.add_unless_told(from, source.topic.log_start_offset);
     }
@@ -324,7 +325,7 @@ impl Backlog {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }
 
-    /// Forgets the oldest cancelled jobs, up to the first job that the consumer has yet to skip.
+    /// Removes the offsets from the front of `cancelled` whose records are already skipped or deleted.
     pub(crate) fn trim_cancelled(&mut self, source: Source<'_>) {
         while (self.cancelled.first()).is_some_and(|first| !self.is_stored_ahead(*first, source)) {
             self.cancelled.pop_first();

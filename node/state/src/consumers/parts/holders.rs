@@ -44,7 +44,7 @@ pub struct Holder {
     /// How many more records the holder may receive.
     pub(crate) remaining: u64,
     pub(crate) received: u64,
-    /// See [`Joiner::extends`].
+    /// Whether the worker extends the deadlines of its records while it runs them, see [`Joiner::extends`].
     pub extends: bool,
     /// Whether the holder has an isolated job, and so may take no other job.
     pub(crate) is_alone: bool,
@@ -62,7 +62,8 @@ pub struct Holder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub offset: u64,
-    /// The record's own deadline. It times out later if an earlier record of the same holder has a later deadline.
+    /// The deadline set for this record. The effective deadline can be later, because a record never times out before
+    /// the records that its holder received earlier.
     pub due_ms: u64,
     /// The log entry that made the delivery.
     pub log_index: u64,
@@ -263,7 +264,7 @@ impl Holders {
         self.last_served
     }
 
-    /// Returns whether a member can take another job.
+    /// Returns whether at least one member can take another job.
     pub(crate) fn have_room(&self) -> bool {
         !self.ready.is_empty() || self.silent().any(|(_, holder)| holder.has_room())
     }

@@ -54,8 +54,9 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.passed_records(source).0;
-        // A consumer from an older format has not stored its start offset. If its number of jobs equals the number of offsets
-        // that it has passed, and no job was counted twice, it began at offset 1. Otherwise, use its current position.
+        // Infer the consumer's start offset, which older log formats did not store. The start was offset 1 if the
+        // consumer has reached one job for every offset before its cursor, and counted no job twice. Otherwise use the
+        // current position as the start.
         let first = if reached + 1 == self.backlog.next()
             && self.marks.count() == 0
             && !self.observers.history.has_begun_twice()
@@ -101,7 +102,7 @@ impl Consumer {
         }
     }
 
-    /// Returns whether the ledger waits for a record that matches the filter.
+    /// Returns whether the ledger is idle because no record ahead of its cursor matches the consumer's filter.
     pub(crate) fn is_quiet(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }

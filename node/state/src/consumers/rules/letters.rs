@@ -180,8 +180,8 @@ impl Consumer {
         self.load().pending >= self.definition.max_pending
     }
 
-    /// Returns whether a redrive must make the job pending. That is unnecessary if the group was moved back and will deliver
-    /// it anyway.
+    /// Returns whether a redrive must make the job at `offset` pending. Returns false if the job is already pending, or
+    /// if a backward seek has put the job into the backlog again.
     fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
         let is_ahead = offset >= self.backlog.next() && source.topic.size_of(offset).is_some();
         offset > 0
@@ -190,8 +190,8 @@ impl Consumer {
             && !self.pending().contains_key(&offset)
     }
 
-    /// Marks the dead letters of the jobs that a seek to `next` will run again. Otherwise these jobs would count as
-    /// both dead and waiting.
+    /// Marks a dead letter as handled if a seek to the offset `next` will run its job again. Without the mark, the job
+    /// would count as both dead and waiting.
     pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
         let Some(ledger) = &mut self.ledger else { return };
         let letters = ledger

@@ -42,7 +42,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The crash of a worker that pulls shows only as a timeout. So after this many attempts, a timeout isolates the job for its last attempt.
+/// A pulled job that times out just before its last attempt is isolated, if it has had at least this many attempts. The
+/// job may have crashed its worker: for a pull, a crash is visible only as a timeout.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -65,15 +66,16 @@ impl Consumer {
             if extends && !self.era.spares_neighbours() {
                 self.dismiss(number, context);
             } else if was_alone && !is_pull && !extends {
-                // The member may be waiting for a full batch, which an isolated job never fills. So end the isolation of all
-                // waiting jobs.
+                // An isolated job has timed out at this member. The member may be waiting for a full batch of jobs,
+                // which never comes while jobs are delivered alone. So end the isolation of all waiting jobs.
                 while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
                     self.pass(offset, Transition::Cleared, context);
                 }
             }
         }
-        // Remove the frozen members. A worker that extends its jobs lets all of them time out only if it is frozen.
-        // Before log format 5, the loop above removes such a member at its first timeout.
+        // Remove the members whose process is frozen. A member counts as frozen if it normally extends its deadlines,
+        // but has let all its jobs time out. Before log format 5, the loop above has already removed the member at its
+        // first timeout.
         let frozen = self
             .holders
             .silent()

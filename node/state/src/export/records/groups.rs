@@ -52,7 +52,7 @@ impl<C: Carrier> Writer<'_, C> {
             .try_for_each(|id| self.add(first, &Part::Chore(id)))
     }
 
-    /// Adds the records that restore the joins. Returns the new ids of the joins that have a chore.
+    /// Adds the records that restore the joins. Returns the new ids of the joins with unfinished work (`Join::chore`).
     fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
         let (export, mut chores) = (self.export, Vec::new());
         let (jobs, mut names): (_, Vec<_>) = (

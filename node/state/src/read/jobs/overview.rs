@@ -31,7 +31,7 @@ impl State {
         self.jobs.figures.is_full()
     }
 
-    /// Returns the figures for the 24 hours up to `date_ms`, or `None` if the queue has none.
+    /// Returns the queue's job counts and durations for the 24 hours up to `date_ms`, or `None` if none are recorded.
     pub fn figures(&self, queue: &str, date_ms: u64) -> Option<QueueFigures> {
         let (number, mut figures) = (self.jobs.number_of(queue)?, QueueFigures::default());
         queue.clone_into(&mut figures.queue);

@@ -44,7 +44,8 @@ impl State {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
-        // Count the records too, because jobs that are older than the register may have no cards.
+        // Use the topic's record count if it exceeds the card count. Jobs that were enqueued before the queue began to
+        // keep cards may have none.
         let records = self.topics.get(queue).map_or(0, Topic::records);
         (
             [end, self.jobs.register(number).next_delayed, end],
@@ -193,8 +194,8 @@ impl State {
     /// Returns false if the job's name or key is known to differ from the filter. Does not read the job's message.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
-            // Compare the name only if the card knows it. A card that was added for an older message was made without
-            // the message's headers.
+            // Compare the job's name only if the card is complete. A card that was added later, for an already stored
+            // message, may lack the name, because the message's headers were not read.
             let complete =
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))

@@ -26,13 +26,13 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// Maximum number of keys with passed records for an exact count. With more keys, a deleted record counts as waiting until
-/// its key advances.
+/// Passed records are counted exactly while at most this many keys have any. With more keys, each lock's cached count
+/// is used, which may still include deleted records.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns [`Lock::starts`] for `key`. `from` is the lock's field of that name, which saves a lookup if there are
-    /// no priorities.
+    /// Returns the offset at which the passed records of `key` begin, for each priority ([`Lock::starts`]). The caller
+    /// passes the key's `Lock::from` as `from`, so no lookup is needed without priorities.
     fn starts_of(&self, key: &str, from: u64) -> Starts {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
@@ -56,8 +56,8 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// Moves each offset in `starts` to the first passed record of `key` with that priority, ignoring cancelled
-    /// records. Returns the lowest offset found.
+    /// `starts` has one offset for each priority. Advances each offset to the first passed record of `key` that has
+    /// this priority and is not cancelled. Returns the lowest offset found.
     fn advance_starts(&self, key: &str, starts: &mut Starts, source: Source<'_>) -> Option<u64> {
         let firsts = self
             .passed_ranges(key, *starts, source)
@@ -137,8 +137,8 @@ impl Backlog {
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
-    /// Locks the key of a record that has just had its first delivery, and returns that key. After the order is turned off, a
-    /// key keeps its lock until its passed records are done.
+    /// Locks the key of a record that has just had its first delivery, and returns that key. Without `order: key`, this
+    /// happens only if the key still has a lock from the time when the setting was on.
     pub(crate) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) -> Option<Arc<str>> {
         let by_key = self.definition.by_key();
         if !by_key && self.locks.is_empty() {

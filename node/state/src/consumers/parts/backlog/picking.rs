@@ -21,7 +21,8 @@ use crate::{
 
 /// If a lane has too many retrying jobs to start a new job, it is checked again after this time.
 const CROWDED_MS: u64 = 1_000;
-/// A forecast visits this many extra records of a lane, because some records may be locked, cancelled or filtered out.
+/// When predicting a lane's next jobs, visit this many more records than the number of jobs wanted. Some of the records
+/// may be locked, cancelled or filtered out.
 const FORESEEN_RECORDS: usize = 16;
 
 /// The result of asking the next lane for a job.
@@ -233,7 +234,8 @@ impl Backlog {
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
-    /// For the overflow lane, returns the job at which the search has stopped because the limit of lanes is reached.
+    /// The search stops at a job that would need a new lane beyond the limit of lanes. Returns that job's offset if
+    /// `id` is the overflow lane, and `None` otherwise.
     fn first_of_rest(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;

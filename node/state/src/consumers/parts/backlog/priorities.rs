@@ -18,7 +18,7 @@ impl Backlog {
         self.lanes.as_ref().is_some_and(|lanes| lanes.has_priorities)
     }
 
-    /// Turns priorities on. The search must not have passed a record with a priority yet.
+    /// Turns priorities on. Call it before the search passes the first record that has a priority.
     pub(crate) fn begin_priorities(&mut self, pending: &PendingJobs, source: Source<'_>) {
         self.set_up_lanes(false, pending, source);
         self.lanes_mut().has_priorities = true;

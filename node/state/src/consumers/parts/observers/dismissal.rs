@@ -8,8 +8,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dismissal {
     harms: Vec<Harm>,
-    /// The cluster time at which the dismissal expires. Lost, dead and parked jobs instead stay dismissed until their number
-    /// rises.
+    /// The cluster time at which the dismissal expires. The warnings about lost, dead and parked jobs ignore this time:
+    /// they return when the number of those jobs rises.
     until_ms: u64,
     /// The number of lost jobs that were dismissed. `exhausted` is the number of dead letters at the time of the
     /// dismissal.
