@@ -61,14 +61,15 @@ pub struct Exported<'a> {
     pub groups: Vec<(&'a str, JobCounts, u64, bool)>,
 }
 
-/// Counts the links between restored jobs and their children or parents in one queue that is not restored.
+/// Describes one queue that is left out of the restore: counts the parent-child links between its jobs and the restored
+/// jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Relatives {
-    /// The children of restored jobs in that queue. After the restore, an open child counts as lost, and an ended child
-    /// has no result.
+    /// The number of jobs in the left-out queue whose parent is restored. After the restore, the parent sees an open
+    /// child as lost, and an ended child as having no result.
     pub open_children: u64,
     pub ended_children: u64,
-    /// The restored open jobs whose parents are in that queue. They run without a parent.
+    /// The number of restored open jobs whose parent is in the left-out queue. These jobs will run without a parent.
     pub orphans: u64,
 }
 
@@ -95,8 +96,9 @@ impl State {
         );
     }
 
-    /// Schedules the immediate deletion of done records whose `keep_done` has expired. Deletion normally waits for the
-    /// next full second. The target cluster's clock would then decide whether these records are restored.
+    /// Schedules the immediate deletion of done records whose `keep_done` has expired. Normally, deletion waits for the
+    /// next full second. With that wait, it would depend on the target cluster's clock whether these records are
+    /// restored.
     fn review_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
             self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
@@ -206,8 +208,9 @@ impl Export {
             .collect()
     }
 
-    /// Allows the restore to replace the cluster's topic `name`, provided that its last offset is still `last`.
-    /// `log_index` is the entry of one of the topic's records, and detects a newer topic of the same name.
+    /// Allows the restore to replace the cluster's topic `name`, provided that the topic's last offset is still `last`.
+    /// `log_index` is the log index of any record in that topic. The restore uses it to notice if the topic was deleted
+    /// and created again.
     pub fn allow_replacing(&mut self, name: Arc<str>, last: u64, log_index: u64) {
         self.stamps.insert(name, (last, log_index));
     }

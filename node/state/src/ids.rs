@@ -48,7 +48,8 @@ impl Ids {
         }
     }
 
-    /// Returns the offset of the message that has the id of `record` and is at most `window_ms` old.
+    /// Looks for an earlier message with the same id as `record`, stored within the last `window_ms`. Returns that
+    /// message's offset.
     pub(crate) fn offset_of(
         &self,
         record: &Record,

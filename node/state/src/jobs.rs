@@ -86,8 +86,8 @@ pub struct Jobs {
 #[derive(Clone, Debug, Default)]
 pub struct JobNews {
     pub signals: Vec<Signal>,
-    /// Whether all waiting clients must check their jobs again. Jobs end without a `Signal` if their queue is deleted
-    /// or they have no cards.
+    /// Whether all waiting clients must check their jobs again. This is needed when jobs end without a `Signal`, which
+    /// happens if their queue is deleted or the jobs have no cards.
     pub concerns_all: bool,
 }
 
@@ -96,12 +96,12 @@ pub struct JobNews {
 pub struct Signal(u64);
 
 impl Signal {
-    /// Returns the signal that a job with `id` was enqueued.
+    /// Returns the signal for the event "a job with `id` was enqueued in `queue`".
     pub fn of_id(queue: &str, id: &str) -> Self {
         Self::of((queue, id))
     }
 
-    /// Returns the signal that the job with `serial` has ended.
+    /// Returns the signal for the event "the job with `serial` in `queue` has ended".
     pub fn of_end(queue: &str, serial: u64) -> Self {
         Self::of((queue, serial))
     }
@@ -152,7 +152,7 @@ impl Jobs {
             .map_or(0, |number| self.register(number).cancelled_delayed)
     }
 
-    /// Adds an event of a job to the figures of its name.
+    /// Adds the counts and durations in `event` to the statistics for the job name on `card`.
     pub(crate) fn count(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
         let name = self.labels.texts.get(&card.name).cloned().unwrap_or_default();
         self.figures.add(number, name, event, now);
@@ -291,13 +291,14 @@ impl Jobs {
             .then_some(card)
     }
 
-    /// Returns a generous estimate of this part's size in a snapshot.
+    /// Returns a generous estimate of the bytes that the cards and all other job data take in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (self.cards.bytes() + self.labels.bytes() + self.figures.bytes() + 128 * self.registers.len()) as u64
             + self.joins.encoded_bytes()
     }
 
-    /// Estimates the cost of saving the changes to this part. [`crate::State::is_segment_full`] uses the estimate.
+    /// Estimates the cost of saving the changed cards, registers, labels and joins, for
+    /// [`crate::State::is_segment_full`].
     pub(crate) fn sealing_cost(&self) -> usize {
         2 * (self.cards.pages.changed()
             + self.registers.changed()

@@ -123,7 +123,7 @@ impl SegmentChanges {
     }
 }
 
-/// The sum of a snapshot and the index segments after it.
+/// A state that is being rebuilt from disk: a snapshot, plus the changes of the later index segments.
 pub struct SavedState {
     checkpoint: Kept<Checkpoint>,
     /// [`Checkpoint::cut`] and [`Checkpoint::cut_entry`].

@@ -82,7 +82,8 @@ impl Table {
         self.keys.len()
     }
 
-    /// Returns how many rows count for the limit of tracked records.
+    /// Returns how many rows count towards the limit of tracked records. Released results do not count, and the other
+    /// light rows count at most up to the number of keys.
     pub(super) fn limited_rows(&self) -> u64 {
         let results = self.result_count();
         self.records()
@@ -252,8 +253,8 @@ impl Table {
             }
             self.rows.push(row.numbers(key_id(numbers)));
         }
-        // Mark the saved rows from the first changed one on as removed and unsaved, so that the next segment saves them
-        // again.
+        // Make the next segment save all rows from the first changed row (`unsaved`) on. If an earlier segment has
+        // saved such a row, list the row in `removed` to discard the old version.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
@@ -264,7 +265,8 @@ impl Table {
         self.lasting_rows > 0
     }
 
-    /// Returns the oldest row that can expire. Call this only if the table's first row is lasting.
+    /// Returns the oldest row that can expire, by skipping the lasting rows at the table's start. Call this only if the
+    /// table starts with a lasting row.
     pub(super) fn first_expiring(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }

@@ -79,8 +79,8 @@ impl JobSignals {
 }
 
 impl Listener {
-    /// Registers the wait `tag` for `signal`. The caller must still hold the state's lock from its check, or it could miss
-    /// the signal.
+    /// Registers the wait `tag` for `signal`. The caller must hold the state's lock from checking the job until this
+    /// call. Otherwise the signal could come in between and be missed.
     pub(crate) fn sleep(&self, tag: u64, signal: Signal) {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }

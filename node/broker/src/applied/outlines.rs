@@ -24,8 +24,8 @@ const OVERHEAD_BYTES: usize = 512;
 
 /// Offsets are divided into blocks of this size. Readers of the same block read from the disk one at a time.
 const NEIGHBOURS: u64 = 256;
-/// How many offsets a lookup searches backwards for the start of a cached entry. Few entries have more records of one
-/// topic.
+/// How many offsets a lookup searches backwards for the start of a cached entry. This is usually enough, because an
+/// entry rarely has more records of one topic.
 const REACH: u64 = 4_096;
 
 /// A cache key: `(log index, topic, first offset of a piece of the entry)`. The offset is `None` for a whole entry.

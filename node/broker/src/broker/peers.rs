@@ -29,9 +29,10 @@ pub enum Peer {
 }
 
 impl Broker {
-    /// Serves the connection of another node until it ends, unless it is a side connection.
+    /// Serves another node's connection until the connection ends. A side connection is not served here, but returned
+    /// to the caller.
     ///
-    /// The future is boxed so that the simulator's crate need not compile it again, as for [`Self::live`].
+    /// As in [`Self::live`], the future is boxed so that the simulator's crate need not compile it again.
     pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, Peer> {
         let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
         Box::pin(async move {

@@ -34,7 +34,7 @@ fn patience(replica: &Replica) -> Duration {
 #[derive(Clone, Copy)]
 struct Watched {
     since: Instant,
-    /// The commit index that the node has not reached yet, and since when.
+    /// `(commit index that the node has yet to reach, time since which the node has been behind that index)`.
     lag: (Option<u64>, Instant),
 }
 
@@ -112,8 +112,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
         .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    // Judge other nodes only with a recent majority. A leader that was frozen or cut off would consider all nodes lost, and
-    // the next leader would commit these removals.
+    // Declare other nodes lost only if a majority has recently confirmed this leader. A frozen or isolated leader would
+    // propose to remove the members of all other nodes, and the next leader would commit these removals.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
@@ -164,7 +164,7 @@ fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging:
 /// Ends this node's memberships when it has not been able to keep up for a while. Runs forever.
 pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
-    // Wait longer than an election, which can take half of `patience`.
+    // An election can take half of `patience`. Wait longer, so that an ordinary election ends no memberships.
     let longest = patience(&replica) * 3 / 4;
     loop {
         replica.await_period(STANDING_PERIOD).await;
@@ -176,7 +176,8 @@ pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
             Leader::Other { .. } => replica.await_read_index().await.is_ok(),
             Leader::Unknown => false,
         };
-        // Restart the timer if the leader has changed during the check, because the new leader has not been asked yet.
+        // Clear `failing_since` if the check has passed. Also clear it if a new leader was elected during the check,
+        // because the failure then concerns only the old leader.
         if is_fine || ![asked, Leader::Unknown].contains(&replica.leader()) {
             failing_since = None;
         } else if failing_since.get_or_insert(began).elapsed() >= longest {

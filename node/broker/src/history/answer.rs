@@ -31,7 +31,8 @@ impl Histories {
         })
     }
 
-    /// Returns the marks at the indexes `at`. Each index is clamped to the last entry that is committed and flushed.
+    /// Returns the mark of each log index in `at`. An index that is not yet committed and flushed is replaced by the
+    /// last index that is.
     pub(crate) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);
@@ -42,8 +43,9 @@ impl Histories {
         read.await?
     }
 
-    /// Returns indexes up to `last` for comparing single entries, when the hashes of two logs cannot be compared. The
-    /// list includes the first entries of the last term, because nodes keep those marks after deleting the entries.
+    /// Returns the log indexes, up to `last`, at which to compare single entries of two logs. This is the fallback when
+    /// the logs' hashes cannot be compared. The first entries of the last term are included, because their marks remain
+    /// available after the entries are deleted.
     pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
         let mut at = samples(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

@@ -7,7 +7,8 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-/// The value of [`Mark::from`] in a mark without a hash. Only the term of a deleted entry may still be known.
+/// The value of [`Mark::from`] in a mark without a hash. This is needed for a deleted entry, of which the node may know
+/// nothing but the term.
 pub(crate) const NO_HASH: u64 = u64::MAX;
 
 /// Returns whether two marks agree, or `None` if they cannot be compared. If both hashes start at the same entry, the
@@ -44,9 +45,9 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
     }
 }
 
-/// Returns the indexes to compare when the hashes of two logs start at different entries, newest first: `last`, and
-/// entries at growing distances before it. One entry would not be enough, because two histories may contain the same
-/// entry without records.
+/// Returns `last` and the indexes 1, 2, 4, 8 and so on before it. Two logs are compared at these indexes if their
+/// hashes start at different entries. One index would not be enough: an entry without records can be identical in two
+/// logs that have diverged.
 pub(crate) fn samples(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances
@@ -54,8 +55,8 @@ pub(crate) fn samples(last: u64) -> Vec<u64> {
         .collect()
 }
 
-/// Returns indexes between `same` and `differs` that divide the range into equal parts. Returns none if no index lies
-/// between them.
+/// Returns evenly spaced log indexes, for narrowing down where two logs diverge. The logs agree at the index `same` and
+/// disagree at `differs`. The result lies strictly between these two indexes, and can be empty.
 pub(crate) fn between(same: Option<u64>, differs: u64) -> Vec<u64> {
     let first = same.map_or(0, |same| same + 1);
     let count = differs.saturating_sub(first);

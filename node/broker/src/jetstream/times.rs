@@ -16,8 +16,8 @@ pub fn time_text(us: Option<i64>) -> String {
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch. The client's time can have nanoseconds, and is rounded up so that "record is
-    /// before this time" gives the same answer for both.
+    /// Microseconds since the Unix epoch, rounded up if the client sent nanoseconds. So a record's timestamp is below
+    /// `us` exactly if it is before the client's unrounded time.
     pub us: i64,
     text: String,
 }

@@ -78,7 +78,7 @@ impl Transform {
         }
     }
 
-    /// Returns a pattern that covers every result.
+    /// Returns a pattern that matches every subject that this transform can produce.
     pub(crate) fn results(&self) -> Pattern {
         let mut parts = Vec::new();
         for part in &self.parts {

@@ -61,14 +61,14 @@ pub(crate) struct Facts {
     pub behind_sleepers: u64,
     pub signs: Signs,
     pub parked_keys: u64,
-    /// The bits of the fraction that the job of [`Signs::oldest_delivery`] has reported as its progress.
+    /// The progress that the longest-running job ([`Signs::oldest_delivery`]) has reported, as the bits of an `f64`.
     pub fraction: Option<u64>,
-    /// The date of the last dead letter, while the group's events have it.
+    /// The date of the newest dead letter. `None` if the group's recent events include no dead letter.
     pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
     /// Whether the node knows no leader. No group can make progress then, so this time does not count as a stall.
     pub is_out: bool,
-    /// `None` for a NATS consumer, because each node knows only its own NATS clients.
+    /// Whether the group has a worker. `None` for a NATS consumer, because each node knows only its own NATS clients.
     pub has_worker: Option<bool>,
     /// See [`Progress::lacks_worker_for_steps`].
     pub lacks_worker_for_steps: bool,
@@ -92,7 +92,7 @@ pub(crate) struct Facts {
 struct Recent {
     seconds: f64,
     done: f64,
-    /// The attempts that have completed their job or put it to sleep.
+    /// The decaying count of successful attempts, after which the job was done or sleeping.
     good: f64,
     failed: f64,
     first_failed: f64,
@@ -133,8 +133,8 @@ pub(crate) struct Pace {
     long: Recent,
     /// The same sums as `long`, but reset when the group has recovered.
     judged: Recent,
-    /// Tracks the rounds in which some job had its first failure:
-    /// `(time of the latest round, usual gap between the rounds in milliseconds)`.
+    /// Measures how often jobs fail for the first time:
+    /// `(time of the last round with a first failure, moving average of the milliseconds between such rounds)`.
     new_failures: Option<(Instant, u64)>,
     /// `stalled_since`: since when jobs have been open and none has succeeded. `waiting_since`: since when jobs have
     /// been waiting. `idle_since`: since when jobs could have started and none has.
@@ -144,13 +144,14 @@ pub(crate) struct Pace {
     /// Set during a streak of failures: `(time of the first failure, attempt counters before the streak)`.
     failing: Option<(Instant, Attempts)>,
     last_failure: Option<Instant>,
-    /// The successes in the rounds after `last_failure`.
+    /// The number of successful attempts since the last round that had a failure.
     good_in_a_row: u64,
     /// `(number of the oldest running delivery, time at which it was first seen)`.
     running: Option<(u64, Instant)>,
     /// [`Facts::fraction`], and when it last changed.
     fraction: (Option<u64>, Instant),
-    /// The longest of the recent means of the timed attempts.
+    /// The usual run time of an attempt. It rises at once to a round's mean run time, but falls by at most 1/64 per
+    /// round.
     usual_ms: Option<u64>,
     /// The oldest open job: `(offset, age in milliseconds, whether the age was read from its record)`.
     oldest: Option<(u64, u64, bool)>,
@@ -202,7 +203,8 @@ impl Pace {
         }
     }
 
-    /// Returns which publish times this round should read from the log: `[oldest open job, last started job]`.
+    /// Returns whether this round needs to read the publish times of two jobs from the log. The first flag is for the
+    /// oldest open job, and the second for the job that started last.
     pub(crate) fn wants_times(&self, facts: &Facts) -> [bool; 2] {
         [
             open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
@@ -270,8 +272,8 @@ impl Pace {
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
         self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        // Also restart the timers if the group had no jobs in the previous round, because its jobs may have arrived
-        // only just now.
+        // The three timers restart while no progress can be expected. They also restart if the group had no open job in
+        // the previous round (`oldest` is `None`), because its jobs may have arrived only just now.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),
@@ -345,7 +347,7 @@ impl Pace {
         self.last_failure.is_some_and(|last| ms(last, now) < period_ms)
     }
 
-    /// Returns the attempts since the last success, if one of them has failed.
+    /// Returns the attempt counters for the current streak of failures. All counters are 0 if there is no streak.
     fn streak(&self) -> Attempts {
         self.failing
             .map(|(_, before)| since(&before, &self.attempts))

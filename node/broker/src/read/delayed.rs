@@ -48,8 +48,8 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
                 },
             );
         }
-        // Remove `first` even if it was not found, so that the loop ends. A cancelled record is not returned from its
-        // chunk.
+        // Remove `first` even if the read did not find it, or the loop would never end. This happens if the record was
+        // cancelled, because reading a chunk omits cancelled records.
         unread.remove(&first);
     }
     Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())

@@ -54,8 +54,8 @@ impl Replica {
                     .to(&member)
                     .connected()
                     .is_some_and(|connected| connected.frames() >= FOLLOWERS_READ_FRAMES);
-                // With `FollowersRead`, the leader counts this node towards its majority. So send it only if this node would
-                // also answer the leader's heartbeat.
+                // The leader treats a `FollowersRead` as this node's confirmation of its leadership. So send that
+                // request only if this node would also accept the leader's heartbeat.
                 let request = if is_understood
                     && self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()
@@ -137,9 +137,11 @@ impl Replica {
         confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
     }
 
-    /// Returns the read index without a round of heartbeats, if this leader and `follower` together are a majority. When the
-    /// read arrived, neither of them had voted in a later term, so no later leader had committed anything. No clock is
-    /// involved.
+    /// Returns the read index without a round of heartbeats, if this leader and `follower` together are a majority.
+    /// `term` is the follower's term when it asked.
+    ///
+    /// This is safe without any clock. When the read arrived, neither node had voted in a later term, so no later
+    /// leader can have committed anything by then.
     pub(crate) fn confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
         let leads = matches!(self.leader(), Leader::Own { term: own } if own == term)
             && self.log.voted_term() == term
@@ -148,7 +150,8 @@ impl Replica {
         let is_majority = state.membership.1.is_majority(|id| {
             id == self.own || id == follower || mutant::is_broken(Mutant::ReadWithoutMajority)
         });
-        // Every entry must be applied. An unapplied entry may be committed already, and may change the voters.
+        // Answer only if the whole log is applied. Otherwise `is_majority` could be wrong, because an unapplied entry
+        // may already have changed the voters.
         last.filter(|at| leads && is_majority && at.term == term && state.applied == last)
     }
 

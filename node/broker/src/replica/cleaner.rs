@@ -12,7 +12,7 @@ pub(crate) struct Cleaner {
     pub copy_turn: Semaphore,
     /// The log index of a cancelled erasure. Kept here when the log's format is too old to record the cancellation.
     pub cancelled: AtomicU64,
-    /// Why cleaning is paused although somebody waits for it.
+    /// The message that explains why cleaning is paused. Set only while cleaning is awaited and lacks disk space.
     pub obstacle: Mutex<Option<String>>,
 }
 

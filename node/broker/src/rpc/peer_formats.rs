@@ -18,9 +18,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest log format of each node.
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// The factor for encoding a node's format as one number in the file: `format * PER_FORMAT`, plus 1 if the format is
-/// pinned. A node from before log format 4 is stored as its [`wiber_protocol::rpc::FRAMES`] instead, because those
-/// versions read the number that way.
+/// The file stores each node's format as one number: `format * PER_FORMAT`, plus 1 if the format is pinned. For a node
+/// from before log format 4, the number is instead that node's [`wiber_protocol::rpc::FRAMES`], which is what those old
+/// versions expect in the file.
 const PER_FORMAT: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {

@@ -19,7 +19,7 @@ pub struct SubjectLimit {
 }
 
 impl SubjectLimit {
-    /// Fails unless the user may read all that a consumer with `config` delivers.
+    /// Fails unless the user may read every subject that the filters in `config` select.
     pub fn check(&mut self, config: &Arc<ConsumerConfig>) -> Result<(), Forbidden> {
         if self
             .allowed
@@ -70,8 +70,8 @@ impl Session {
         self.check_consumer_subjects(stream, name)
     }
 
-    /// Checks the user's rights for a consumer's filters. An unknown consumer could deliver any subject, and so needs the
-    /// right for all.
+    /// Checks that the user may read the subjects in a consumer's filters. If the consumer is unknown, its filters are
+    /// too, so the user must be allowed to read all subjects of the stream.
     fn check_consumer_subjects(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
         if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return Ok(());

@@ -134,7 +134,7 @@ impl Session {
         result
     }
 
-    /// Moves a group to the first record at or after a cluster time, and returns its offset.
+    /// Moves a group to the first record at or after the cluster time `corrected_us`. Returns that record's offset.
     pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("move group", key);
         let seek = async {

@@ -18,7 +18,8 @@ use crate::{
 };
 
 impl Session {
-    /// Creates a queue, or changes the named settings. If that changes nothing, the right to publish or to subscribe is enough.
+    /// Creates a queue, or applies `changes` to its settings. This needs the right `manage`. If the queue already has
+    /// these settings, the right `publish` or `subscribe` is enough.
     pub async fn declare_queue(
         &self,
         name: &str,
@@ -48,9 +49,10 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // The declaration changes no setting, so it usually needs no commit. But the queue also remembers which
-            // values the application's code has declared, and `has_news` says that those differ. They affect later
-            // declarations, so they are committed only if the user may manage the queue.
+            // Return without a commit if the declaration changes no setting. There is one exception. The queue also
+            // stores the values that application code last declared, and `has_news` means that this declaration differs
+            // from them. The new values affect later declarations, so commit them, but only for a user who may manage
+            // the queue.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {

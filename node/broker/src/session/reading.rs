@@ -66,7 +66,7 @@ impl From<&Selection> for ReadEnd {
     }
 }
 
-/// A read that the user may make. Its pages count towards the output budget.
+/// A read in progress that has passed the check of the user's rights. Its pages count towards the output budget.
 pub struct Reading<'a> {
     session: Session,
     /// The key that the read is limited to.
@@ -134,7 +134,8 @@ impl Session {
             newest.take_if(|_| query.limit == 1);
             let (pages, end) = newest.get_or_insert((newest::Pages::new(), end));
             pages.push_back((line, charge));
-            // The Rust library refuses a page unless its next offset is above all of its records.
+            // Move `next_offset` past the added result. The Rust library refuses a page that has a record at or above
+            // `next_offset`.
             end.next_offset = result.offset + 1;
         }
         Ok(Reading {
@@ -228,7 +229,8 @@ impl<'a> Reading<'a> {
         // Check the rights again: during the wait, the topic may have become a stream with subjects that the user may
         // not read.
         self.session.check_keys(query.topic, self.key)?;
-        // The answer describes the topic at the moment when its first record was selected, and has no later records.
+        // Once a record has been written, keep reporting the topic's offsets from that moment (`shown`). Records that
+        // are published later are not part of this read.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
         for committed in &page {
             share_thread().await;
@@ -248,8 +250,8 @@ impl<'a> Reading<'a> {
         if !page.is_empty() {
             self.unread = unread;
         }
-        // A read of a table ends when its first selection of records is used up. A second selection would miss the keys
-        // whose values were replaced in between.
+        // A `Filter::Table` read selects its records only once, and ends when they are all written. Selecting again
+        // would miss any key that has got a new value since the first selection.
         let ends_table =
             matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();
         let is_last = ends_table || self.left_bytes == 0 || query.limit == 0;

@@ -119,7 +119,7 @@ impl Streams {
         listed.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Opens a stream that listings show to the user.
+    /// Opens a stream that the user may see in listings or may subscribe to.
     pub fn visible<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
         if self.session.rights.lists(name) {
             Ok(self.unchecked(name))

@@ -16,8 +16,8 @@ use super::{
 use crate::raft::Proposal;
 
 impl PendingBatch {
-    /// Takes out the records that need a newer log format than `format`, with the rest of their atomic batches. If no record
-    /// is left, answers the submitters and returns `None`.
+    /// Refuses and removes each record that needs a newer log format than `format`. The later records of the same
+    /// atomic batch are refused too. If no record is left, answers the submitters and returns `None`.
     pub(super) fn within_format(mut self, format: u32) -> Option<Self> {
         let (mut kept, mut of_atomic_batch) = (0, None);
         self.records.retain(|record| {
@@ -107,8 +107,9 @@ impl Batcher {
         self.raft.votes_in(term) && !batch.is_abandoned()
     }
 
-    /// Switches to the format `wanted`. If a member prevents that, returns the part of the batch that the format `otherwise`
-    /// can store.
+    /// Switches the log to the format `wanted`, and returns `batch`. If a member blocks the switch, `otherwise` is the
+    /// fallback format, and the records that need a newer one are refused. Returns `None` if all submitters have been
+    /// answered.
     async fn switch_for(
         &self,
         term: u64,

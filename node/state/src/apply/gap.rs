@@ -14,8 +14,8 @@ impl State {
             from_ms: gap_ms,
             to_ms: 0,
         };
-        // A time to live is shortened to no less than 1 ms. Advance the clock by 1 ms, so that those records expire
-        // below.
+        // Shortening a time to live always leaves at least 1 ms. Advance the clock by 1 ms, so that a record whose time
+        // ran out during the gap expires in this entry.
         self.advance_clock(self.clock_ms + 1);
         self.streams.time.count_gap(gap_ms);
         self.delayed.bring_forward(gap_ms, self.clock_ms);

@@ -155,8 +155,8 @@ impl State {
         }
     }
 
-    /// Applies `change` to a card and returns the result. Creates the card first if the job predates its queue's
-    /// register.
+    /// Applies `change` to a card, and returns the changed card. A job that is older than its queue's register may have
+    /// no card yet, so a missing card is created first.
     fn edit_card(&mut self, number: u64, slot: Slot, mut change: impl FnMut(&mut Card)) -> Card {
         self.jobs
             .cards
@@ -190,9 +190,9 @@ impl State {
         card
     }
 
-    /// Withdraws a new delivery if the job is about to be cancelled with its parent, or has steps that its worker does
-    /// not support. Only the card has these facts. This is safe, because no node sends a job before the entry is fully
-    /// applied.
+    /// Withdraws a new delivery in two cases: the job is about to be cancelled with its parent, or the job has steps
+    /// and its worker does not support steps. The group cannot check this itself, because only the card has these
+    /// facts. The worker never sees the delivery, because nodes send jobs only after the entry is fully applied.
     fn check_start(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
             self.consumers

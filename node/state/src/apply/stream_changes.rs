@@ -91,8 +91,8 @@ impl State {
             }
             return Ok(());
         };
-        // A new stream may take over a topic with records only if their limits are equal. Otherwise an accidental clash
-        // of names could delete the topic's records.
+        // A new stream may take over a non-empty topic only if the stream has the same limits as the topic. Otherwise a
+        // stream that got the topic's name by accident could delete the topic's records.
         let limits = |of: &TopicSettings| {
             let discard = of.max_bytes.or(of.max_records).map(|_| of.discard);
             (

@@ -74,7 +74,8 @@ pub(super) struct Pace {
 }
 
 impl Consumer {
-    /// Creates a NATS consumer with the rules of log format 2, as used by a consumer that is not replicated.
+    /// Creates a NATS consumer that follows the rules of log format 2. Consumers that are not replicated use these
+    /// rules.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
         let mut consumer = Self::of_kind(Kind::Nats, Era::Format2, id, definition, start);
         consumer.nats.created_us = created_us;

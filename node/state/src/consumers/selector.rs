@@ -4,7 +4,8 @@ use wiber_protocol::pattern::Pattern;
 
 use crate::{Row, Topic, Versions};
 
-/// [`Selector::leap`] may look up one key per this many unread records, and at most [`MAX_KEYS`] keys.
+/// Limits the key lookups of [`Selector::leap`]: one lookup for every `RECORDS_PER_KEY` unread records, and at most
+/// [`MAX_KEYS`] in total.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
 /// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. Even with expensive filters,
@@ -127,7 +128,7 @@ impl<'a> Selector<'a> {
         })
     }
 
-    /// Returns the key of a stored record, and its size if it is wanted.
+    /// Returns the key and the size of the stored record at `offset`. The size is `None` if the record is not wanted.
     #[inline]
     pub(crate) fn visit<'t>(
         self,

@@ -34,7 +34,7 @@ pub(crate) enum Transition<'a> {
         due_ms: u64,
     },
 
-    // A worker answers.
+    // The following transitions are answers from a worker.
     Acknowledged,
     /// The job has failed, and may be tried again.
     Nacked {
@@ -54,8 +54,8 @@ pub(crate) enum Transition<'a> {
     Slept {
         due_ms: u64,
     },
-    /// The worker extends the deadline to `due_ms`. Used only for a job without a holder, because a holder stores the
-    /// deadlines itself.
+    /// The worker extends the job's deadline to `due_ms`. Used only for a job without a holder. If the job has a
+    /// holder, the deadline is stored and extended in the holder instead.
     Extended {
         due_ms: u64,
     },
@@ -64,7 +64,7 @@ pub(crate) enum Transition<'a> {
     /// The worker has reported an error text. `None` removes the job's stored error.
     Reported(Option<&'a str>),
 
-    // A job leaves its holder without an answer.
+    // In the following transitions, a job leaves its holder without an answer.
     /// The deadline has passed. `is_isolated` says whether the job is isolated for its next attempt.
     TimedOut {
         due_ms: u64,
@@ -110,12 +110,13 @@ pub(crate) enum Transition<'a> {
     },
     /// The job is due, and waits for the turn of its lane.
     Ready,
-    /// The job is removed from its holder or from its lane's due jobs. Nothing else changes.
+    /// The job is taken away from its holder, or out of its lane's list of due jobs. Nothing else about the job
+    /// changes.
     Returned,
     /// The job moves to the given lane, because the consumer's lanes have changed.
     Sorted(LaneId),
 
-    // A job will not be delivered again.
+    // The following transitions concern a job that will not be delivered again.
     /// The job is cancelled or purged. A running job keeps its key locked and counts for `max_running` until the
     /// attempt ends.
     Doomed(Fate),
@@ -124,7 +125,7 @@ pub(crate) enum Transition<'a> {
     /// The last attempt of a cancelled or deleted job is over, so its receipt expires.
     Lapsed,
 
-    // A job ends.
+    // The following transitions concern the end of a job.
     /// The job's dead letter is stored at the offset `letter`. If `parks` is set, the job stays pending and keeps its
     /// key locked.
     Dead {
@@ -171,7 +172,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns the state in which the ledger counts the job, or `None` if this transition counts no end.
+    /// Returns the final state under which the ledger counts the job after this transition. Returns `None` if the
+    /// transition adds nothing to the ledger.
     pub(crate) fn final_state(self) -> Option<JobState> {
         match self {
             Self::Acknowledged => Some(JobState::Done),

@@ -184,8 +184,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns the replicated clock at which more than `IDS_AT_ONCE` ids will have expired. They should be forgotten
-    /// then, because forgetting many more at once would cause a noticeable pause.
+    /// Returns when `expire` should next run, by the replicated clock: as soon as more than `IDS_AT_ONCE` ids have
+    /// expired. Forgetting many more ids in one call would cause a noticeable pause.
     pub fn due_ms(&self) -> Option<u64> {
         const IDS_AT_ONCE: usize = 32_768;
         let id = self.queue.get(IDS_AT_ONCE)?;
@@ -224,7 +224,8 @@ impl DedupWindow {
         self.forgotten += 1;
     }
 
-    /// Returns whether the tables point only into the queue, and each key in the queue is found at its newest position.
+    /// Checks the hash tables against the queue. Every number in a table must belong to an id in the queue. Looking up
+    /// any id of the queue must find its newest occurrence.
     pub(super) fn is_consistent(&self) -> bool {
         let numbers = self.forgotten..self.forgotten + self.queue.len() as u64;
         self.numbers

@@ -36,8 +36,8 @@ pub(crate) struct ClusterTime {
     is_synchronised: bool,
     /// The first log entry whose messages may have a wrong date.
     unsure_index: Option<u64>,
-    /// The last term whose messages may have a wrong date. `term_index` is the first affected entry of that term, and
-    /// `term_ms` is the replicated clock at that entry.
+    /// The last term in which messages were dated by an unsynchronised clock. `term_index` is the first log entry of
+    /// that term with such a date, and `term_ms` is the replicated clock at that entry.
     unsure_term: u64,
     term_index: u64,
     term_ms: u64,
@@ -67,8 +67,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Lowers `lead_ms` if cluster time was set back. Only the leader's `tick` record is trusted for this, because
-    /// other records may carry an old time after a wait.
+    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Other records cannot show
+    /// this: their timestamps may be old just because they waited before being committed.
     pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = leads_of(tick, clock_ms);
         if self.lead_ms.is_some_and(|ms| most_ms + SET_BACK_MS < ms) {
@@ -138,8 +138,9 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // No downtime to count. Either no lead was known, or it came from an unsynchronised clock in this term, and
-            // the difference is that clock's error.
+            // No downtime is counted in the two remaining cases. Either there is no earlier lead to compare with. Or
+            // the earlier lead came from an unsynchronised clock in this term, so any change is only that clock's
+            // error.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);

@@ -20,7 +20,8 @@ pub struct SegmentRange {
     pub runs: RunRange,
 }
 
-/// The topic's records in one chunk, except those with a table row. They begin after the previous run's `last_offset`.
+/// A range of the topic's offsets that cleaning has copied into one chunk. The range starts after the previous run's
+/// `last_offset`. Records that have a table row are not located through runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
@@ -145,8 +146,9 @@ impl Topic {
         );
     }
 
-    /// Reports the place and the weight of the stored records from the offset `start` on. Stops after `limit` rows or
-    /// spans, and then returns the offset at which to continue.
+    /// Calls `report` with the location in the log and the weight of the stored records, from the offset `start` on.
+    /// One call covers a table row or a range of records. Stops after `limit` rows or spans, and then returns the
+    /// offset at which to continue.
     pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(Home, u64)) -> Option<u64> {
         let rows = || {
             self.table()

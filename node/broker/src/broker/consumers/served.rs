@@ -47,8 +47,8 @@ pub(super) struct Own {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// `(reset count, offset)`: a waiting pull has found no new message below the offset. This holds only while the
-    /// consumer's reset count is unchanged. Widening the filter does not bring the skipped messages back.
+    /// How far a waiting pull has searched without finding a new message: `(consumer's reset count, offset)`. A reset
+    /// of the consumer invalidates the offset. Widening the filter does not, so skipped messages stay skipped.
     pub searched: (u64, u64),
 }
 
@@ -131,9 +131,11 @@ impl NatsConsumer {
         !self.is_local && self.look(&self.own.lock(), is_behind) == Some(true)
     }
 
-    /// Returns the number of deliveries and the last delivered offset for a heartbeat, or `None` if the clients may have
-    /// missed a message. `is_current` says whether this node had all committed entries a moment ago. Failing deliveries
-    /// suppress the heartbeat only for a local consumer, because other nodes can deliver for a replicated consumer.
+    /// Returns `(number of deliveries, last delivered offset)` for a heartbeat. Returns `None` if the clients may have
+    /// missed a message. `is_current` says whether this node had all committed entries a moment ago.
+    ///
+    /// A local consumer also gets no heartbeat while its deliveries fail. A replicated consumer still gets one, because
+    /// other nodes can deliver its messages.
     pub fn heartbeat(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
@@ -153,7 +155,8 @@ impl NatsConsumer {
         self.end();
     }
 
-    /// Ends the task, and tells the waiting clients. This deletes a local consumer.
+    /// Ends the consumer's task on this node, and tells the waiting clients that the consumer is deleted. A local
+    /// consumer exists only on this node, so this call deletes it.
     pub(crate) fn end(self: &Arc<Self>) {
         self.ended.cancel();
         let mut all = self.broker.consumers.served.lock();

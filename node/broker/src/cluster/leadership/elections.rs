@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use crate::{clock::BEAT, replica::Replica};
 
-/// Marks that this process runs, and decides whether the engine may start elections. Never returns.
+/// Once per `BEAT`, records that this process is running, and allows or forbids elections in the Raft engine. Never
+/// returns.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut were_allowed = true;
     loop {
@@ -43,7 +44,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
         Some(silence) => silence.ran,
         None => std::time::Duration::from_micros(replica.running.at(now_us)),
     };
-    // Allow elections once the leader has been silent for a lease. This delays no election, because the engine's own
-    // timeout is longer.
+    // Allow elections once the leader has been silent for the duration of its lease. Waiting that long delays no
+    // election, because the engine's election timeout is longer than the lease.
     silent >= replica.timings.lease()
 }

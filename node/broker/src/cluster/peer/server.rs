@@ -122,8 +122,8 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
-        // Note the peer's format again with each comparison of the logs. After broken connections, this node may have taken
-        // the peer for an older version.
+        // Record the peer's newest log format on its hello, and again on each `History` request. The repetition is
+        // needed because broken connections can make this node mistake the peer for an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.note(header.from, max);
         }
@@ -203,7 +203,8 @@ fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;
     };
-    // Note even a refused heartbeat. Otherwise this node would start an election as soon as its disk works again.
+    // The heartbeat will be refused, but still record that the leader is alive. Otherwise this node would start an
+    // election as soon as its disk works again.
     if matches!(request, Request::Heartbeat(append) if append.vote.term >= replica.log.voted_term()) {
         replica.heard_from_leader();
     }

@@ -20,13 +20,13 @@ use wiber_storage::LostTail;
 use super::Repairs;
 use crate::replica::Replica;
 
-/// The pause between two rounds of questions.
+/// The pause before this node asks the other members for their last entries again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The wait is logged after this many rounds. Usually it ends sooner.
+/// If the lost tail is still not settled after this many rounds of asking the members, the node logs a warning.
 const QUIET_ROUNDS: u32 = 20;
 
-/// Lowers the bound until this node's log reaches it, and then forgets the loss. `given_up` is the value of
-/// `--give-up-entry`.
+/// Asks the other members repeatedly, until the bound is no longer above this node's last entry. Then marks the lost
+/// tail as settled. `given_up` is the value of `--give-up-entry`: if it is the first lost index, the bound is dropped.
 pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
     let (bound, from) = (replica.log.bound(), lost.from);
     if given_up == Some(from) {
@@ -68,8 +68,8 @@ fn waiting(from: u64, silent: &[String]) -> String {
     )
 }
 
-/// Asks the other members for their last entries, adds these to `ends`, and lowers the bound. Returns the names of the
-/// members that have never answered.
+/// Asks each other member for its last log id, and stores the answers in `ends`. Lowers the bound if the answers allow
+/// that. Returns the names of the members that have not answered in any round so far.
 async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId>>) -> Vec<String> {
     let (bound, members) = (replica.log.bound(), replica.other_members());
     let asked = members.iter().map(|(id, member)| async move {

@@ -64,7 +64,7 @@ pub(super) struct Task {
 struct MemberSlot {
     member: MemberChannel,
     skipped: Option<(u64, u64)>,
-    /// Counted from the start of the task.
+    /// When the member joined, as the time since the task started.
     joined: Duration,
 }
 
@@ -238,7 +238,8 @@ impl Task {
         let Some(view) = self.proposer.view(&state) else {
             return Checked::NoSuchGroup;
         };
-        // Refresh the topic's generation, because it returns to 0 when the state forgets a deleted topic.
+        // Read the topic's generation again. The saved value can be stale, because the generation is reset to 0 when
+        // the state forgets a deleted topic.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.observe(now, view);
         if !may_plan || now < self.retry_at {

@@ -18,8 +18,8 @@ const LOCALS_PER_S: u64 = 100;
 /// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst allowance for events of followed publishes, whose every step is traced. They share a rate limit with other
-/// events, but may borrow further into the future. That gives them priority without raising the total rate.
+/// Replaces `BURST_US` for the events of followed publishes, whose every step is traced. These events share a rate
+/// limit with other events. The larger burst gives them priority without raising the long-term rate.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -59,8 +59,8 @@ impl Permits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // Never sample a `Forward` here. Tracing a forward tells the leader to trace every step of its records,
-            // which is meant only for followed publishes.
+            // A `Forward` gets no permit here. A traced `Forward` makes the leader trace every step of the forwarded
+            // records, and only the publishes chosen by `follow` should cause that.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }

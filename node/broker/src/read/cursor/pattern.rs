@@ -126,21 +126,22 @@ impl PatternCursor {
         }))
     }
 
-    /// If `found` is empty, fills it with the next log entries. If the records are in a chunk or are not indexed,
-    /// returns the next records instead and moves the cursor past them. `found` and the result are both empty only at
-    /// the end of the log.
+    /// Refills `found` with the next matching log entries, if `found` is empty. Usually returns no records.
+    ///
+    /// Records that are in a chunk or not indexed bypass `found`: they are returned directly, and the cursor moves past
+    /// them. If both `found` and the result are empty, the cursor is at the end of the log.
     async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         share_thread().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // Read `applied` first. An entry touches the watch before it counts as applied, so the watch then has every match up
-        // to `applied`.
+        // Read `applied` before the watch. A matching entry notifies the watch before `applied` advances, so in this
+        // order `first_match` misses no match up to `applied`.
         let applied = *replica.watermarks.applied().borrow();
         let first_match = self.watch.take_first();
         if std::mem::take(&mut self.is_end) {
-            // Skip the entries without a match that arrived while the cursor waited. If retention has deleted them,
-            // that must not count as a loss.
+            // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Otherwise, if
+            // retention has already deleted those entries, the lookup could wrongly report lost records.
             self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
         }
         let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
@@ -166,7 +167,8 @@ impl PatternCursor {
         Ok(Vec::new())
     }
 
-    /// Returns the lines of the next entries of `found`, as far as these are in memory.
+    /// Builds a page from the next entries of `found` without reading the disk. Stops at the first entry that is not in
+    /// memory. Returns `None` if the page would be empty.
     fn hot_page(&mut self, replica: &Replica, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         let mut page = Page::default();
         while !page.is_full

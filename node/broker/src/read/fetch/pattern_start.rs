@@ -63,12 +63,12 @@ impl Replica {
         .await
     }
 
-    /// Finds the address that belongs to the Lamport time of `place`.
+    /// Sets `place.next_index` to the address from which to read the records after the Lamport time `place.lamport`.
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // If the time lies before the cut, search the chunks. Test this after the search above, to notice a concurrent
-        // cut.
+        // Records from before the log's cut survive only in chunks, so search there if `lamport` is that old. Read the
+        // cut only after `entry_after`, because the log may be cut during that call.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
             place.next_index = older.map_or(0, |older| older.log_id.index);

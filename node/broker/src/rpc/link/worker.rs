@@ -81,8 +81,8 @@ impl Worker {
         }
     }
 
-    /// Connects to the peer at the first of its possible addresses where it answers. If there is no connection, the
-    /// most likely address decides about the peer's [`Presence`].
+    /// Tries the peer's possible addresses, the most likely one first, and returns the first connection that succeeds.
+    /// Of the failures, only that of the first address updates the peer's [`Presence`].
     async fn connect(&mut self) -> io::Result<(Connection, Connected)> {
         let stored = self.shared.stored.lock().clone();
         let mut failed = None;
@@ -240,8 +240,8 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
 
 async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // Record a peer without a hello as an old version only after its first answer. A process that is shutting down also
-    // closes connections without a hello.
+    // A peer that sent no hello is either an old version or shutting down. So wait for its first answer before
+    // recording it as an old version.
     let mut without_hello = shared
         .connected
         .lock()

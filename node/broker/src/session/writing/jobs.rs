@@ -115,7 +115,7 @@ impl Session {
 }
 
 impl Writer {
-    /// Checks a job, for [`Self::publish`] or [`Self::publish_all`].
+    /// Validates a new job and builds its message. Pass the message to [`Self::publish`] or [`Self::publish_all`].
     pub async fn job(
         &self,
         mut command: PublishCommand<'_>,
@@ -169,7 +169,8 @@ impl Writer {
         })
     }
 
-    /// Checks the acknowledgement of a job with its result, for [`Self::acknowledge`] or [`Self::publish_all`].
+    /// Validates a worker's report that a job is done, and builds the `Finish` that carries the job's result. Pass the
+    /// `Finish` to [`Self::acknowledge`] or [`Self::publish_all`].
     pub async fn done(&mut self, command: DoneCommand) -> Result<Finish, WriteError> {
         let mut finish = self
             .finish((&command.queue, QUEUE_GROUP), command.receipt)
@@ -229,7 +230,7 @@ impl Writer {
         self.add_result(finish);
     }
 
-    /// Adds the end of an attempt with its error.
+    /// Adds the records for a failed attempt to this writer: the worker's answer, and a note with the error.
     pub async fn fail(&mut self, command: FailCommand) -> Result<(), WriteError> {
         let (key, receipt) = self
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
@@ -240,7 +241,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the result of a finish. An empty result needs no record, unless the producer expects it in `results.<queue>`.
+    /// Adds a note with the job's result. An empty result is skipped, unless the producer expects it in
+    /// `results.<queue>` or it is a copy for the job's parent.
     pub(super) fn add_result(
         &mut self,
         Finish {
@@ -252,8 +254,8 @@ impl Writer {
         }
     }
 
-    /// Adds the note with an attempt's error. The header with the error's kind is set even if empty, because it distinguishes
-    /// an error from a result.
+    /// Adds a note with an attempt's error. The note gets `HEADER_ERROR_KIND` even if `kind` is `None`, because that
+    /// header marks the note as an error rather than a result.
     pub(super) fn add_error(
         &mut self,
         queue: &Arc<str>,

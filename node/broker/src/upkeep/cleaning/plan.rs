@@ -14,7 +14,7 @@ const ROUND_PER_SNAPSHOT: u64 = 4;
 /// The next step of cleaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
-    /// Delete the log up to this entry. It has no live records.
+    /// Delete the log up to this index. That prefix has no live records, so nothing needs to be copied.
     Cut(u64),
     /// Copy the live records up to this entry.
     Copy(u64),
@@ -48,10 +48,12 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
 }
 
-/// For a nearly full disk: returns the last index of the shortest prefix that `is_worth` accepts. `files` lists `(first
-/// index, size)` of each log file. `purged_bytes` are already cut, but still occupy the first file. They count as a
-/// gain only if the prefix ends at a file boundary or covers all segments, because a cut inside a file leaves a new
-/// remainder.
+/// Chooses what to clean on a nearly full disk. Returns the last index of the shortest prefix that `is_worth` accepts.
+/// `files` lists `(first index, size)` of each log file.
+///
+/// `purged_bytes` is the space that entries from before the last cut still occupy in the first file. This space counts
+/// as freed only if the prefix ends at a file boundary or covers all segments. A cut in the middle of a file would
+/// waste space in the same way again.
 pub(crate) fn last_resort(
     segments: &[(u64, Usage)],
     files: &[(u64, u64)],

@@ -60,8 +60,8 @@ impl State {
         self.jobs
             .cards
             .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                // The note replaces any reference to `results.<queue>`, because only a note is kept as long as the
-                // card.
+                // Point the card at the note, even if the card already points at a result in `results.<queue>`. That
+                // result can expire early, whereas a note is kept as long as the card.
                 (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
                     end.result = StoredResult::Note(offset);
                 }
@@ -72,7 +72,7 @@ impl State {
         is_used.then(|| self.add_note(record))
     }
 
-    /// Stores a note. A card must refer to it.
+    /// Appends a note to the hidden topic of notes. The caller must store the note's offset in a card.
     pub(super) fn add_note(&mut self, record: &Record) -> PublishOutcome {
         if self.topics.next_offset(NOTES_TOPIC) == 1 {
             // Create the hidden topic with `retention: done`. Such a topic indexes every record, so notes can be
@@ -110,8 +110,8 @@ impl State {
                 end.result = result;
             }
         });
-        // Give the topic default settings, so that the cluster's retention does not delete results. It skips every
-        // topic with settings.
+        // Give the topic explicit default settings. The cluster's retention skips topics that have settings, so it then
+        // deletes no results.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.open(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);

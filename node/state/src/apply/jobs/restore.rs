@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl State {
-    /// Stores a restored note and attaches it to its job's card. Drops the note if the job has become due and expired
-    /// since the card was restored.
+    /// Stores a restored note and attaches it to its job's card. Drops the note if it cannot be attached, for example
+    /// because the job has expired while the restore was running.
     pub(in crate::apply) fn restore_note(
         &mut self,
         number: u64,
@@ -47,8 +47,8 @@ impl State {
         }
     }
 
-    /// Restores a join without its children. Returns false if the id is taken, or if the parent's card does not refer
-    /// to the join. A join is removed only through that card, so it would otherwise leak.
+    /// Restores a join without its children. Returns false if `id` is taken. Also returns false if the parent's card
+    /// does not refer to the join, because nothing would ever remove such a join.
     pub(in crate::apply) fn restore_join(&mut self, number: u64, id: u64, mut join: Join) -> bool {
         let parent = self.jobs.cards.get(number, Slot::Offset(join.parent.1));
         let fits = self.jobs.joins.get(id).is_none()

@@ -81,7 +81,8 @@ impl State {
         })
     }
 
-    /// Applies a request about one job to its group. Returns whether the job has changed, or `None` if the group has no room.
+    /// Applies `action`, which concerns one job, to the queue's group. Returns whether the job has changed. Returns
+    /// `None` if the group refuses the action, as it does when it has reached a limit.
     pub(super) fn ask_group(&mut self, origin: Origin, number: u64, action: &WorkAction) -> Option<bool> {
         let (key, env) = (
             Key::queue(self.jobs.register(number).queue.clone()),
@@ -97,7 +98,8 @@ impl State {
         }
     }
 
-    /// Redrives or drops a dead job. Prefers the `letter` from the card, because the group lists only its newest dead jobs.
+    /// Redrives or drops the dead job at `offset`. `letter` is the offset of its dead letter, if the card has that.
+    /// Otherwise the letter is looked up in the group, which remembers only its newest dead jobs.
     pub(super) fn settle_job(
         &mut self,
         origin: Origin,
@@ -139,7 +141,7 @@ impl State {
         })
     }
 
-    /// Cancels an open job. Returns whether the job has changed, or `None` if the group has no room, like
+    /// Cancels an open job. Returns whether the job has changed, or `None` if the group refuses, see
     /// [`Self::ask_group`].
     pub(super) fn cancel_job(&mut self, origin: Origin, number: u64, slot: Slot) -> Option<bool> {
         let queue = self.jobs.register(number).queue.clone();

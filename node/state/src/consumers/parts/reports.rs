@@ -93,7 +93,8 @@ impl JobEvent {
             Transition::Doomed(Fate::Cancelled) => Self::Doomed,
             Transition::Dead { letter, .. } => Self::Dead { letter },
             Transition::Unparked => Self::Unparked,
-            // The ledger reports done, cancelled and lost jobs, because it also covers jobs that were never pending.
+            // No event is made here when a job is done, cancelled or lost. The ledger reports those ends, because it
+            // also sees the jobs that end without ever being pending.
             _ => return None,
         })
     }

@@ -21,7 +21,7 @@ const OLDEST: usize = 256;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Signs {
     pub attempts: Attempts,
-    /// The offset and the cluster time of the newest first attempt.
+    /// `(offset, cluster time of the start)` of the job that most recently began its first attempt.
     pub newest_start: Option<(u64, u64)>,
     /// `(delivery number, offset)` of the oldest delivery that is still at a worker.
     pub oldest_delivery: Option<(u64, u64)>,

@@ -1,4 +1,4 @@
-//! What the task of a group adds to the group's history and to its report.
+//! Records the coordinator task's events in the group's history, and adds the task's data to the group's report.
 
 use std::time::Duration;
 

@@ -58,8 +58,8 @@ impl Import<'_> {
                     "num_replicas is {replicas}, but the cluster has only {nodes}"
                 ));
             }
-            // The number of replicas was checked above, so let it pass here. Restore the source's value afterwards,
-            // because the consumers' `num_replicas` is checked against it.
+            // `num_replicas` was already checked, so set it to 1 while `checked` validates the rest. Then restore the
+            // imported value, because each consumer's `num_replicas` is compared with it.
             config.num_replicas = 1;
             let mut config = ManagedStream(self.stream).checked(config)?;
             config.num_replicas = replicas.max(1);

@@ -77,7 +77,8 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Also look for due retries in the schedules. They move into their lanes only when a worker has room.
+        // Find the lanes that have a due retry. The lanes themselves may not know yet: a due retry stays in the
+        // schedules of `pending` until a worker has room.
         let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
             .into_iter()
             .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));
@@ -152,8 +153,8 @@ impl Backlog {
         ]
     }
 
-    /// Returns why the jobs of a lane do not start, and until when (0 if unknown). `inner` is a cause in the jobs themselves:
-    /// a locked key or a backoff.
+    /// Returns `(why the lane's jobs do not start, time at which that wait ends)`. The time is 0 if unknown. The caller
+    /// sets `inner` if the jobs wait for a locked key or for their backoff.
     fn wait_of(
         &self,
         lane: &Lane,

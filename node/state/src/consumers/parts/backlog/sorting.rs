@@ -89,7 +89,8 @@ impl Lanes {
         self.edit(id).free_keys.insert(offset);
     }
 
-    /// Clears all backlogs, because the search was moved. Past deliveries still count for the rates.
+    /// Clears the backlogs of all lanes, so that sorting starts over. Call it after the consumer's cursor was moved.
+    /// The rate limits still count the earlier deliveries.
     pub(super) fn restart(&mut self, topic: &Topic, has_filter: bool) {
         self.edit_all(|lane| {
             lane.backlog.clear();
@@ -136,7 +137,7 @@ impl Lanes {
 }
 
 impl Backlog {
-    /// Returns the number of lanes, or `None` without lanes and limits.
+    /// Returns the number of lanes, or `None` if the consumer uses no lanes.
     pub(crate) fn lane_count(&self) -> Option<usize> {
         self.lanes.as_ref().map(|lanes| lanes.len())
     }
@@ -170,8 +171,8 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns how far the consumer has come for `key` and `priority`. From the returned offset on, the matching
-    /// records are untouched: neither delivered, nor skipped because of a lock.
+    /// Returns the consumer's position for the records with this `key` and `priority`. No such record at or after the
+    /// returned offset has been delivered, or skipped because its key was locked.
     pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
             return self.next;
@@ -184,7 +185,8 @@ impl Backlog {
         own.max(lanes.sorting.reached_earlier(key, priority))
     }
 
-    /// Returns whether the stored record at `offset` lies between its lane's cursor and the search.
+    /// Returns whether the record at `offset` waits in its lane: the record is still stored and the search has passed
+    /// it, but the lane's own cursor has not.
     pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
         let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
         let key = || source.key_of(offset, None).map(AsRef::as_ref);
@@ -379,7 +381,8 @@ impl Backlog {
         loop {
             let (lanes, end) = (self.lanes(), topic.high_watermark + 1);
             let (from, is_again) = (lanes.sorted_to(self.next), lanes.sorting.again_from.is_some());
-            // With a single lane, later records cannot go first, so they need no sorting yet.
+            // With a single lane and no priorities, jobs start in the order of their offsets. So further records need
+            // no sorting while the lane still has a backlog.
             let is_sole = lanes.sorts_lazily() && !is_again;
             if is_sole && (lanes.backlog > 0 || !Lanes::are_needed(&definition.settings)) {
                 return true;

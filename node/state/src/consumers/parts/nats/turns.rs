@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-/// Maximum number of nodes in the order. Beyond it, the first one is forgotten.
+/// Maximum number of nodes in `Turns`. If another node is added, the node at the front is forgotten.
 const MAX_NODES: usize = 16;
 /// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
 const MAX_MISSED: u64 = 2;

@@ -179,8 +179,8 @@ impl History {
         })
     }
 
-    /// Adds the worker's error to the failure that the entry `log_index` has just noted. A long error is truncated, and keeps
-    /// its end if `keeps_end` is set.
+    /// Attaches the worker's `error` to the newest failed step, if the entry `log_index` added that step for the job at
+    /// `offset`. A long error is truncated: `keeps_end` keeps its end instead of its start.
     pub(crate) fn add_error(&mut self, offset: u64, error: &str, log_index: u64, keeps_end: bool) {
         let is_it = |step: &&mut Step| {
             (step.offset, step.log_index) == (offset, log_index)
@@ -198,8 +198,8 @@ impl History {
         }
     }
 
-    /// Finds the errors whose record is deleted and has no stored dead letter. Returns the log index and the offset of each
-    /// such step.
+    /// Returns `(log index, offset)` of each step whose error text is outdated. An error text is outdated if the job's
+    /// record is deleted and no dead letter of the job is stored.
     pub(crate) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
         let holds = |name: &str, offset, step: &Step| {
             topics

@@ -60,8 +60,9 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..Glance::default()
             };
-            // Delayed jobs, dead letters and the errors of open jobs are stored outside the three topics. Those jobs
-            // skip this block, and so remain suspects.
+            // List the records to search, if all of the job's texts are in `Glance::topics`. That is not so for a
+            // delayed job, a job with a dead letter, or an open job with errors. Such a job keeps `is_suspect`, so the
+            // second pass loads it.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && glance.is_suspect
                 && filter.find.is_some()
