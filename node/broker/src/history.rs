@@ -37,7 +37,8 @@ use crate::{
 /// The result of the last comparison with one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Comparison {
-    /// The connection on which the logs were compared, see [`Connected::number`].
+    /// The [`Connected::number`] of the connection on which the logs were compared. A new connection needs a new
+    /// comparison.
     pub(crate) connection: u64,
     /// The last entry that the member had committed.
     pub(crate) committed: Option<LogId>,
@@ -65,7 +66,8 @@ pub(crate) struct Histories {
     pub(crate) conclusion: RwLock<Option<Conclusion>>,
 }
 
-/// What follows from a conflict between the members' committed logs.
+/// The outcome of a conflict between the members' committed logs: whether this node stays in service, and a message for
+/// the operator.
 pub(crate) struct Conclusion {
     pub(crate) standing: Standing,
     /// What differs, what only this node has, and what to do.
@@ -112,7 +114,8 @@ impl Histories {
         Some(reason.map_or(Ok(()), |reason| Err(link.refused(reason))))
     }
 
-    /// Returns why this node must not lead the peer.
+    /// Returns the reason why this node must not act as the leader of `peer`, if any: the logs are in conflict, or
+    /// `peer` has committed an entry that this node lacks.
     fn objection(&self, found: &Comparison, peer: RaftId) -> Option<String> {
         if let Some(reason) = self.refusal(peer) {
             return Some(reason);
@@ -133,13 +136,15 @@ impl Histories {
         !conclusion.as_ref().is_some_and(Conclusion::is_outvoted) && self.missing().is_none()
     }
 
-    /// Returns whether a candidate whose log ends at `last` must be denied the vote. That is so if it lacks an entry
-    /// known to be committed. It is also so if it may lack an entry that this node acknowledged and then lost.
+    /// Returns whether to deny the vote to a candidate whose log ends at `last`. The vote is denied if the candidate
+    /// lacks an entry known to be committed. It is also denied if this node has lost acknowledged entries and the
+    /// candidate may lack them too.
     pub(crate) fn outranks(&self, last: Option<LogId>) -> bool {
         self.known_committed().map(|(entry, _)| entry) > last || self.log.bound().is_above(last)
     }
 
-    /// Stores that the committed entry `from` of this node contradicts an append of `peer`. Returns whether this is new.
+    /// Records a conflict: an append from `peer` contradicts this node's committed entry at the index `from`. Returns
+    /// false if a conflict with `peer` was already known.
     pub(crate) fn note_conflict(&self, peer: RaftId, from: u64) -> bool {
         let agreement = Agreement::Differs { from };
         self.compared.send_if_modified(|compared| {
@@ -162,7 +167,8 @@ impl Histories {
         *reported = committed.map(|entry| (entry, leader)).max(*reported);
     }
 
-    /// Saves what other nodes need to compare the log entries up to `last` after retention has deleted them.
+    /// Call this before retention deletes the log up to the index `last`. It saves enough about those entries that
+    /// other nodes can still compare their logs with this node's.
     pub(crate) async fn prepare_deletion(&self, last: u64) -> io::Result<()> {
         let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
         runtime::blocking(move || deleted.keep(&log, last)).await?
@@ -211,9 +217,11 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// Returns the reason not to work with `peer`. An outvoted node refuses all peers. Any other node refuses only the
-    /// peers with a different log. So nodes with the same log keep working together in an undecided conflict. The
-    /// conflict is then decided by the members whose logs fit both sides.
+    /// Returns the reason to exchange no Raft messages with `peer`, if any.
+    ///
+    /// A node that was outvoted in a conflict between logs refuses all peers. Any other node refuses only the peers
+    /// whose logs differ from its own. So each side keeps working while the conflict is undecided. Members whose logs
+    /// contradict neither side then decide the conflict.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()
@@ -228,8 +236,9 @@ impl PeerCheck for Histories {
         }
     }
 
-    /// Describes a committed entry that this node lacks or may have lost. As the leader, this node would overwrite it.
-    /// In a cluster without lost data, such a node could not win an election anyway.
+    /// Returns an error text if this node lacks a committed entry or may have lost one. The node must not lead then,
+    /// because it would overwrite the entry on other nodes. Unless the cluster has lost data, Raft's election rules
+    /// already prevent this.
     fn missing(&self) -> Option<String> {
         if self.log.tail_in_doubt().is_some() {
             return Some("this node may have lost the last entries of its log".to_owned());

@@ -99,7 +99,8 @@ pub(crate) struct Index {
 struct Written {
     /// The last log index that the snapshot on disk covers. `None` if there is no snapshot.
     cut: Option<u64>,
-    /// The disk space reserved for the next snapshot, in bytes. It falls only with a cut on a full disk.
+    /// The disk space reserved for the next snapshot, in bytes. The reservation shrinks only when the log is cut while
+    /// the disk is full.
     reserved_bytes: u64,
     packer: Packer,
 }
@@ -135,7 +136,7 @@ impl Index {
     }
 
     /// Replaces all segments up to the log entry `at` with one snapshot. `at` must be the last entry of a segment.
-    /// `unsaved` contains those of the segments that are not on disk yet.
+    /// `unsaved` supplies the sealed segments that are not on disk yet.
     pub(crate) fn cut(
         &self,
         at: LogId,
@@ -324,8 +325,8 @@ impl Index {
 
 /// Collects the message ids that a node must remember to recognize duplicates, oldest first.
 ///
-/// `before` are the ids of the snapshot before the first segment. `clock_ms` is the replicated clock at the end of the last
-/// segment.
+/// `ids_of` reads the ids of one of the `segments`. `before` holds the older ids, from the snapshot. `clock_ms` is the
+/// replicated clock at the end of the last segment.
 fn remembered_ids(
     window: WindowLimits,
     clock_ms: u64,

@@ -1,4 +1,4 @@
-//! Decides what a client may do, without I/O. `docs/security.md` has the table.
+//! Decides what a client may do, without I/O. `docs/security.md` lists the rights and what each one allows.
 
 mod subjects;
 
@@ -55,7 +55,8 @@ pub enum Forbidden {
         stream: String,
         granted: String,
     },
-    /// The user declares a queue for which it has no rights. The error must not reveal whether the queue exists.
+    /// The user tried to declare a queue without having the rights for it. The error text must not reveal whether the
+    /// queue exists.
     #[error(
         "forbidden: the user {user} lacks the right `publish` or `subscribe` for {queue} in cluster.yaml; only creating or changing a queue needs `manage`"
     )]

@@ -21,12 +21,13 @@ pub struct Age {
 pub struct Ages {
     /// The newest step that retention has deleted.
     pub expired: Option<Age>,
-    /// The later steps, oldest first.
+    /// The retention steps whose records are not deleted yet, oldest first.
     pub kept: VecDeque<Age>,
 }
 
 impl Ages {
-    /// Deletes the steps up to the one that ends at `last_index`. Returns false if no step ends there.
+    /// Removes all retention steps up to and including the step that ends at the log index `last_index`. Returns false,
+    /// and changes nothing, if no step ends there.
     pub(super) fn expire(&mut self, last_index: u64) -> bool {
         let Ok(at) = self.kept.binary_search_by_key(&last_index, |age| age.last_index) else {
             return false;
@@ -43,7 +44,7 @@ impl Ages {
         self.expired.map(|age| age.last_index)
     }
 
-    /// Returns all steps that a snapshot must contain.
+    /// Returns the retention steps to save in a snapshot: the last expired step, and then all kept steps.
     pub(super) fn all(&self) -> Vec<Age> {
         self.expired.iter().chain(&self.kept).copied().collect()
     }

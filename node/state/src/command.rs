@@ -43,7 +43,8 @@ pub enum Command<'a> {
     },
     /// Retries or cancels the jobs with these serials.
     Steer(Steering, &'a [u64]),
-    /// A handler's request about a step of its job. A step or a signal gets an offset if it carries a value to store.
+    /// A handler's request about a step of its job. The record gets an offset only if it carries a value to store. The
+    /// same holds for `Signal`.
     Step(&'a StepOp),
     Signal(&'a SignalOp),
     /// A record that restores part of a topic from a backup. Some of these records get an offset.

@@ -233,7 +233,7 @@ impl GroupState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
     /// The groups of each topic, by name. The maps are ordered, so that the encoding is the same on every node. Topics
-    /// without a group are not in the map. A checkpoint shares the groups, and each is copied at its next change.
+    /// without a group are not in the map. Each group is shared with checkpoints and copied on write.
     by_topic: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<GroupState>>>,
     count: usize,
 }

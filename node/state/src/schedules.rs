@@ -42,7 +42,7 @@ pub struct Schedules {
     by_topic: BTreeMap<String, OfTopic>,
     /// The size that counts for [`MAX_SCHEDULES_BYTES`].
     declared_bytes: usize,
-    /// An upper bound of the encoded size, with keys and runs.
+    /// An upper bound for the encoded size of all schedules, including their keys and remembered runs.
     pub(crate) bytes: usize,
 }
 
@@ -114,7 +114,7 @@ impl Schedules {
         }
     }
 
-    /// Returns the schedule with this name, unless there are several.
+    /// Returns the schedule called `name`. Returns `None` if no schedule or more than one has that name.
     fn only(&self, name: &str) -> Option<&Scheduled> {
         let later = self
             .by_name

@@ -28,15 +28,16 @@ pub(crate) struct Walk {
 pub struct UpkeepState {
     /// All log entries up to this one are deleted.
     pub cut: Option<LogId>,
-    /// The index of the entry that decided the cut. `None` for a cut in log format 1, which needed no copies.
+    /// The index of the log entry that ordered the last cut. `None` in log format 1, where the log is cut without
+    /// copying any records.
     pub cut_entry: Option<u64>,
     /// The index of the last [`Upkeep::Erase`], unless it was cancelled.
     pub erase_index: Option<u64>,
     /// The size of all chunks that cleaning has written since the log began.
     pub copied_bytes: u64,
-    /// The value of the last [`Upkeep::Policy`].
+    /// The cluster's `retention` and `limits.max_message`, as set by the last [`Upkeep::Policy`] entry.
     pub policy: Policy,
-    /// The value of the last [`Upkeep::MaxEndedJobs`].
+    /// The setting `limits.max_ended_jobs`, from the last [`Upkeep::MaxEndedJobs`] entry.
     pub max_ended_jobs: Option<u64>,
     pub chunks: Chunks,
     pub ages: Ages,
@@ -86,7 +87,8 @@ impl UpkeepState {
         }
     }
 
-    /// Deletes the records of topics without settings up to `last_index`. Returns false if no segment ended there.
+    /// Starts deleting the records up to the log entry `last_index`, in all topics that have no settings of their own.
+    /// Returns false, and does nothing, unless an index segment ended at that entry.
     fn expire(&mut self, last_index: u64) -> bool {
         let is_step = self.ages.expire(last_index);
         if is_step {
@@ -95,8 +97,8 @@ impl UpkeepState {
         is_step
     }
 
-    /// Applies the current `Walk`, if any, to the next topics. Returns true if the walk has just finished and was
-    /// deleting records by retention.
+    /// Continues the current `Walk` over the topics, if any, by one bounded step. Returns true only if this step
+    /// completes a deletion by retention.
     pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
@@ -122,8 +124,9 @@ impl UpkeepState {
         if !self.chunks.add(chunk, log_index) || !is_first_copy {
             return;
         }
-        // Remember the chunk of each record that has no table row. Such records were found through their index segment
-        // until now. A row needs no update, because it stores its record's address.
+        // Tell each topic which chunk now holds its untracked records (those without a table row). Until now, readers
+        // found them through their index segment. A tracked record needs no update: its row stores its address, which
+        // never changes.
         for copied in chunk
             .records
             .iter()

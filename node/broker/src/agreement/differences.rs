@@ -1,4 +1,4 @@
-//! Compares the members' files key by key.
+//! Compares the `cluster.yaml` files of all members, key by key, to report the settings on which they disagree.
 
 use std::{
     cmp::Reverse,
@@ -15,12 +15,13 @@ const MAX_VALUE_CHARS: usize = 100;
 /// A warning names this many keys, and counts the rest.
 const NAMED_KEYS: usize = 3;
 
-/// How the members' files differ.
+/// The differences between the members' `cluster.yaml` files.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Comparison {
     /// The keys whose values differ, at most `STATUS_DIFFERENCES`. Retention and limits come first.
     pub differences: Vec<Difference>,
-    /// The keys for which this node's file is the unusual one: at least as many members share a different value.
+    /// The keys for which this node is the outlier: another value is used by at least as many members as this node's
+    /// value.
     pub own_keys: Vec<String>,
 }
 
@@ -97,7 +98,8 @@ impl Comparison {
         });
     }
 
-    /// Returns the warning of a node whose own file is the unusual one.
+    /// Returns a warning that lists `own_keys`, the settings in which this node is the outlier. `None` if there are
+    /// none.
     pub(crate) fn warning(&self) -> Option<String> {
         let named = self.own_keys[..self.own_keys.len().min(NAMED_KEYS)].join(", ");
         let keys = match self.own_keys.len() {

@@ -67,7 +67,8 @@ impl Consumers {
         local.map(|(key, _)| key.name.clone()).collect()
     }
 
-    /// Returns the offset below which this node has found no new message for a consumer.
+    /// Returns how far this node has searched the stream for the consumer `name`. The search found no new message below
+    /// the returned offset. Returns 0 if the position is unknown.
     pub(crate) fn searched(&self, stream: &str, name: &str) -> u64 {
         self.get(stream, name)
             .and_then(|served| served.searched())

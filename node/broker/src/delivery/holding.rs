@@ -23,8 +23,8 @@ use crate::{applied::local_members::LocalMember, replica::Replica};
 /// Number of checks per acknowledgement timeout. A job is extended at every second check, so a quick job costs no log entry.
 const LOOKS_PER_TIMEOUT: u32 = 6;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The bounds of the time in which a job must reach its worker. Within these bounds, that time is the group's
-/// acknowledgement timeout.
+/// A job counts as late if it has not reached its worker within the group's acknowledgement timeout. For this check,
+/// the timeout is clamped to these two bounds.
 const SHORTEST_PATIENCE: Duration = Duration::from_secs(2);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -78,7 +78,7 @@ impl Holding {
         }
     }
 
-    /// Returns the extensions that are due.
+    /// Returns a request to extend the deadline for each of the member's jobs that needs an extension now.
     fn extend(&self, group: &Consumer, member: &Holder, seen: &mut Seen) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
         // If the acknowledgement timeout has changed, extend at once, because a job keeps its old deadline until it is
@@ -149,8 +149,8 @@ impl Holding {
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_spoken_since(*since))
         {
-            // Keep `seen.drained` set until the state shows that the member has joined again, because the queued `Join`
-            // can be lost.
+            // The worker runs again, so queue a `Join`. That request can be lost, so keep `seen.drained` set to retry
+            // it until the state shows that the member has rejoined.
             Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
                 seen.drained = Some((since, joiner.clone()));
                 vec![WorkAction::Join(joiner)]

@@ -90,7 +90,7 @@ fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
     })
 }
 
-/// Adds the data to a dead letter from which [`restored`] can rebuild the exact original. That needs log format 4.
+/// Stores extra data in `letter`, so that [`restored`] can rebuild `original` exactly. Needs log format 4.
 ///
 /// ```text
 /// original = lamport: varint · term: varint · log_index: varint · has_headers: flag · batch: bytes

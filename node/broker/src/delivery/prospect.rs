@@ -17,9 +17,10 @@ pub(crate) struct Prospect {
     pub plan: Plan,
     /// The replicated clock that the plan assumes.
     pub now_ms: u64,
-    /// The time after which the plan can change without a log entry.
+    /// How long until a job may become deliverable without a new log entry, for example because its backoff ends.
     pub due_in: Option<Duration>,
-    /// The consumer's definition, if it has filters and nothing left to do.
+    /// The consumer's definition, set only if the consumer is idle and has filters. `wait` uses the filters to avoid
+    /// waking for unrelated messages.
     pub idle: Option<Arc<ConsumerDefinition>>,
 }
 

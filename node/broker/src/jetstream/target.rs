@@ -24,7 +24,8 @@ use super::{
     transform::Transform,
 };
 
-/// Maximum length of a stored subject. It has room for the encoded name of an object with 1,024 bytes.
+/// Maximum length of a stored subject. It is large enough for the NATS object store to encode a 1,024-byte object name
+/// in a subject.
 const MAX_SUBJECT_BYTES: usize = 2_048;
 
 /// A message on its way into a stream.
@@ -66,7 +67,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Returns whether a block has headers that ask the server for something, other than an id.
+/// Returns whether the header block has any `Nats-*` header other than `Nats-Msg-Id`. Those headers are instructions to
+/// the server.
 pub(crate) fn has_requests(block: &[u8]) -> bool {
     headers::fields(block).any(|(name, _)| name.starts_with(b"Nats-") && name != b"Nats-Msg-Id")
 }
@@ -88,7 +90,7 @@ pub(crate) struct Target {
     pub subjects: Vec<Pattern>,
     transform: Option<Transform>,
     pub republish: Option<Transform>,
-    /// The name in JSON, for the answers to publishers.
+    /// The stream's name as a quoted JSON string, ready for use in publish acknowledgements.
     pub quoted_name: String,
 }
 
@@ -249,8 +251,8 @@ impl Target {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // Raise a short time to live to that of the delete markers, so that a watcher has time to see the message
-            // even if no marker follows it.
+            // If the message's TTL is shorter than the TTL of the stream's delete markers, use the markers' TTL. A
+            // watcher then has time to see the message, even if no marker follows it.
             if let Some(least) = self
                 .config
                 .marker_seconds()

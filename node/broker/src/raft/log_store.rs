@@ -49,8 +49,8 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-/// Maximum number of entries that `entries_stream` gives to the engine, from the end of the range to apply. The engine needs
-/// only the last entry, and the entries whose proposers wait for a result.
+/// `entries_stream` yields at most this many entries: the last ones of the requested range. That is enough, because the
+/// engine needs only the last entry and the entries whose proposers wait for a result.
 pub(super) const NAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(2);
@@ -74,9 +74,9 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// Chunks from this log index on copy entries of this node's own log, so a later cut frees the originals. Earlier
-    /// chunks copy entries from before the snapshot. This log does not have those originals, so no cut makes up for the
-    /// space of the earlier chunks.
+    /// The log index from which chunks count as temporary disk use. From here on, the originals of a chunk's records
+    /// are in this node's log, and a later cut frees them. An earlier chunk copies records from before the snapshot, so
+    /// this node has no originals to free.
     own_copies_from: RwLock<u64>,
 }
 
@@ -169,14 +169,15 @@ impl LogStore {
             .map_or(0, |vote| convert::from_vote(&vote).term)
     }
 
-    /// Stores that the entries up to `applied` are committed. The saved commit index can be older than the saved state.
+    /// Raises the commit index to at least `applied`. This is needed because the commit index on disk can be older than
+    /// the saved state.
     pub(crate) fn note_applied(&self, applied: Option<ids::LogId>) {
         let mut committed = self.shared.committed.write();
         *committed = applied.map(convert::log_id).max(*committed);
     }
 
-    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the log index of the entry that decided its
-    /// cut.
+    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the index of the log entry that ordered the
+    /// last cut in that state.
     pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }

@@ -58,7 +58,7 @@ pub(crate) trait PeerCheck: Send + Sync + 'static {
     /// Returns why no message of the Raft engine may pass between this node and `peer`.
     fn refusal(&self, peer: RaftId) -> Option<String>;
 
-    /// Returns which committed entry this node lacks, if any. Then the node must not become the leader.
+    /// Returns an error text if this node lacks a committed entry, and therefore must not become the leader.
     fn missing(&self) -> Option<String>;
 
     /// Sends a request to `peer` once [`Self::admit`] allows it. Waits up to `max_wait` for the answer.
@@ -327,8 +327,8 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             to: RaftId(*request.to_node_id()),
             last: convert::from_log_ids(request.last_log_id()),
         });
-        // Check only `refusal` here. `admit` would block the transfer if the next leader has committed entries that
-        // this node lacks.
+        // Call `refusal` instead of the stricter `admit`. `admit` fails if the target has committed entries that this
+        // node lacks, which must not block a transfer of leadership.
         if let Some(reason) = self.check.refusal(self.target) {
             return Err(failed(&self.link.refused(reason)));
         }

@@ -104,7 +104,7 @@ impl Session {
     }
 }
 
-/// Adds the counts of a group's jobs to its line.
+/// Extends `line`, a group's item in a listing, with the group's job counts and whether it is paused.
 fn detailed(replica: &Replica, line: GroupLine) -> GroupDetails {
     let consumer = nats_consumer(&line.group);
     let key = Key {

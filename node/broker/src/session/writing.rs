@@ -77,7 +77,7 @@ pub struct Message {
     body: Bytes,
 }
 
-/// The acknowledgement of a job, which the user may store together with messages.
+/// A job's acknowledgement that has passed the rights check. `Writer::publish_all` commits it together with messages.
 pub struct Finish {
     key: Key,
     receipt: Receipt,
@@ -97,10 +97,10 @@ pub struct Writer {
     records: Vec<Record>,
     audited: Vec<Audited>,
     bytes: usize,
-    /// The publish time of all records: the time of the first one.
+    /// The time at which the first record was added. All records of the submission get this publish time.
     moment: Option<Moment>,
-    /// Whether the disks were full at the first record. Each request is then submitted alone, because the leader refuses a
-    /// submission as a whole, and a refused publish must not make an acknowledgement fail.
+    /// Whether each request must be submitted separately. Set if the disks were full when the first record was added.
+    /// The leader refuses a submission as a whole, so a refused publish would otherwise also fail an acknowledgement.
     goes_alone: bool,
 }
 
@@ -120,6 +120,8 @@ impl Message {
         self.body_bytes
     }
 
+    /// Sets the body once it has arrived.
+    ///
     /// # Panics
     /// If the body does not have the announced size.
     pub fn set_body(&mut self, body: Bytes) {
@@ -246,7 +248,7 @@ impl Writer {
         };
         let allowed = self.session.authorize(used).await;
         let is_limited = matches!(allowed, Err(AccessError::Forbidden(Forbidden::Subjects { .. })));
-        // The caller retries this cancellation with `cancel_own`, which writes the audit line.
+        // Refuse without an audit line. The caller then tries `cancel_own`, which writes one.
         if is_limited && matches!(change.op, TopicAction::Cancel { .. }) {
             return Ok(allowed?);
         }
@@ -284,7 +286,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds an acknowledgement by offset, or the move or deletion of a group.
+    /// Adds an operation on a group: acknowledging records by offset, moving the group's position, or deleting the
+    /// group.
     pub async fn change_group(&mut self, topic: &str, op: GroupOp) -> Result<(), WriteError> {
         let used = match op.action {
             GroupAction::Ack { .. } => SubjectUse::read(topic, None),
@@ -344,8 +347,8 @@ impl Writer {
         self.goes_alone || self.records.len() >= SUBMISSION_RECORDS || self.bytes >= SUBMISSION_BYTES
     }
 
-    /// Waits for room in the budget for all clients' input, and queues the records for the leader that this node knows.
-    /// They share one log entry. Returns `None` if the node stops.
+    /// Queues the collected records for the currently known leader, which stores them in one log entry. First waits for
+    /// room in the input memory budget, which all clients share. Returns `None` if the node stops.
     pub async fn submit(&mut self) -> Option<Submitted> {
         let broker = &self.session.broker;
         let bytes = std::mem::take(&mut self.bytes);
@@ -371,8 +374,8 @@ impl Writer {
         })
     }
 
-    /// Writes the audit line at once if the change is not `allowed`. Otherwise keeps the line until the next record has its
-    /// result.
+    /// Audits the change that the caller is about to add. If `allowed` is an error, writes the audit line at once and
+    /// returns the error. Otherwise the line is written when the change's result is known.
     fn audit_next(
         &mut self,
         mut entry: Entry,

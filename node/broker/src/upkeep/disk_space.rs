@@ -31,8 +31,8 @@ use crate::{
 /// An upper bound for the size of the two log entries that deliver and acknowledge one message, without the names of its
 /// stream and its consumer.
 const CONSUMING_BYTES: u64 = 384;
-/// Like `CONSUMING_BYTES`, for a job of a queue. It also covers a small result or a tombstone, and the job's ids and key in
-/// the index.
+/// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
+/// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
 /// Maximum number of topics that are searched for delayed jobs. Space for the jobs of other topics is reserved when they
 /// become due.
@@ -40,7 +40,7 @@ const DELAYING_TOPICS: usize = 1_024;
 /// The maximum space that is reserved for working off queues. A larger queue relies on cleaning, which can free space
 /// long before this reserve runs out.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
-/// The approximate number of bytes by which a record's copy is larger than its original.
+/// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
 /// The interval at which the reserve is adjusted while space is scarce and the log grows.
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
@@ -94,8 +94,8 @@ fn reserve_for_cleaning(replica: &Replica) {
         let records = state.topics.totals().records + notes + state.delayed.count();
         (largest_step(segments, &files), records)
     };
-    // Moving a large reserve to each new file takes time. So reserve only a part of the overhead while the disk has plenty of
-    // room.
+    // While the disk has plenty of room, cap the space reserved for the overhead of copies. The reserve moves to each
+    // new log file, which is slow if the reserve is large.
     let (room_bytes, mut overhead) = (space.report().room_bytes(), records * COPY_OVERHEAD_BYTES);
     if !space.is_scarce(room_bytes.saturating_sub(overhead)) {
         overhead = overhead.min(4 * space.log.reserve_bytes());
@@ -107,7 +107,8 @@ fn reserve_for_cleaning(replica: &Replica) {
     }
 }
 
-/// Reserves the space for working off the queues. Returns the size of the snapshot for which their workers must leave room.
+/// Reserves disk space so that workers can drain the queues on a full disk. Returns the expected size of the next
+/// snapshot, which must still fit as well. Returns 0 if no work needs a reserve.
 fn reserve_for_work(replica: &Replica) -> u64 {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let consuming_bytes = space.extra_bytes.load(Relaxed);
@@ -119,11 +120,11 @@ fn reserve_for_work(replica: &Replica) -> u64 {
             may_get_work && state.log_format() >= 4,
         )
     };
-    // Reserve before the first job arrives, because the disk may be full by then. The fixed reserve covers only a small
-    // snapshot.
+    // With a large snapshot, reserve space even before the first job arrives, because the disk may be full by then. A
+    // small snapshot fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
-    // Reserve more if messages may exceed the default size. A follower with a full disk accepts an append only if it
-    // takes at most a quarter of the reserve.
+    // Reserve more if the message size limit is above the default. A follower with a full disk refuses any append that
+    // is larger than a quarter of its reserve.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
         log.reserve_extra(for_appends + consuming_bytes);
@@ -136,7 +137,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
 }
 
 impl DiskSpace {
-    /// Returns whether `room_bytes` is so little (below 1 GiB) that the log must be divided into small steps.
+    /// Returns whether `room_bytes` is below 64 times the log's fixed reserve (1 GiB in all). With so little room, log
+    /// files must be small, so that cleaning can copy one.
     fn is_scarce(&self, room_bytes: u64) -> bool {
         room_bytes < 64 * self.log.reserve_bytes()
     }
@@ -153,7 +155,8 @@ impl DiskSpace {
         Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
     }
 
-    /// Returns how much the newest file has grown since it began, or since the last attempt to end it.
+    /// Returns the bytes written to the newest log file. After an attempt to seal that file, only the bytes since the
+    /// attempt count.
     pub(crate) fn unsealed_bytes(&self) -> u64 {
         let (first_index, bytes) = self.log.segments().pop().unwrap_or_default();
         match *self.sealed_at.lock() {
@@ -225,8 +228,8 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // On a full disk, never lower the estimate. A cut saves an earlier state, which is larger than the present one
-        // while a queue drains.
+        // On a full disk, never lower the estimated snapshot size. A cut writes a snapshot of an earlier state. While a
+        // queue drains, that state is larger than the present one.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

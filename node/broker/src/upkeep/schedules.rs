@@ -37,8 +37,8 @@ const BYTES_AT_ONCE: usize = 256 << 10;
 /// If the clock jumps back by more than this, the jump counts as a correction and schedules are planned anew, as in
 /// Debian's cron. After a smaller jump, cron schedules wait, so that no run happens twice.
 const CORRECTION_MS: i64 = 3 * 3_600_000;
-/// Smaller backward jumps of the clock are always tolerated. The times of two synchronised nodes differ by less than
-/// this.
+/// A schedule is never planned anew if the clock jumps back by less than this. The clocks of two synchronised nodes
+/// stay within this margin.
 const SMALLEST_STEP_MS: i64 = 1_000;
 /// A schedule whose run is this late counts as failing.
 const OVERDUE_MS: i64 = 60_000;
@@ -88,8 +88,9 @@ fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
     }
 }
 
-/// Returns whether cluster time has gone back so far that the schedule must be planned anew. A schedule with an interval has
-/// no fixed times that could run twice, so it tolerates only a step of about one interval.
+/// Returns whether cluster time has jumped back so far that the schedule must be planned anew. A cron schedule waits
+/// out a jump of up to `CORRECTION_MS`, so that no run repeats. An interval schedule has no fixed times to repeat, so
+/// it waits out only about one interval.
 fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
         Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
@@ -166,8 +167,8 @@ fn corrected(known: &Scheduled) -> Option<Plan> {
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
 }
 
-/// Corrects the runs that were planned with another time zone database, by an earlier leader or by the node that
-/// received the schedule.
+/// Moves each schedule's next run if this node's time zone database gives a different time. The run may have been
+/// planned with another database, by an earlier leader or by the node that received the schedule.
 async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     let zoned: Vec<_> = (replica.state.read().schedules.iter())
         .filter(|(_, known)| has_zone(known))
@@ -306,8 +307,8 @@ pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
     })
 }
 
-/// Caches whether each cron expression is misread, so that a status report need not parse them all. The cache is
-/// cleared at twice `MAX_SCHEDULES` entries.
+/// Caches for each cron expression whether it is *misread*, that is, probably not what its author meant. This saves
+/// parsing every expression for each status report. The cache is cleared at `2 * MAX_SCHEDULES` entries.
 #[derive(Default)]
 pub(crate) struct CheckedExpressions(Mutex<BTreeMap<String, bool>>);
 

@@ -211,7 +211,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.wake_ms(),
         state.consumers.retry_ms(state.clock_ms),
     ];
-    // On a full disk, only workers of queues can answer. So tick for group deadlines only if some queue has open jobs.
+    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only the workers of queues can
+    // still answer their jobs then.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -268,8 +269,9 @@ pub(crate) fn due_records(
     let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // The records of each clock get half of the entry, and may exceed that by one record. Only one of the two halves may have
-    // a large message.
+    // Records due by the replicated clock and records due by cluster time each get half of `BATCH_BYTES`. The last
+    // record of each half may exceed that share. If the first half takes a very large message, the second half gets
+    // nothing.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

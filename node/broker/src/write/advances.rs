@@ -80,7 +80,8 @@ impl Advances {
         self.0.lock().is_empty()
     }
 
-    /// Takes the requests to append after `records`. For each consumer, takes the request of the node whose turn it is.
+    /// Removes and returns the requests that match a message in `records`, for the caller to append after `records`. If
+    /// several nodes wait for the same consumer, only the node whose turn it is gets its request appended.
     pub(super) fn take(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();

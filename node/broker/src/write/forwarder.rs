@@ -108,8 +108,9 @@ impl Forwarder {
             let Some(mut batch) = batch.within_format(readable) else {
                 continue;
             };
-            // Include the records' senders whenever the leader can read them, because this node may not have applied
-            // the format switch yet. The leader encodes the records again for the log.
+            // Encode in at least `REVOCATIONS_FORMAT` if the leader can read it, so that the records carry their
+            // senders. The cluster may have switched to that format before this node knows. A newer format does no
+            // harm, because the leader re-encodes the records for the log.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {

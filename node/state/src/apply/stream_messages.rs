@@ -18,8 +18,8 @@ use crate::{
 /// Maximum number of keys that a wildcard in a rollup or an expected subject may cover. The limit keeps a message quick
 /// to apply.
 pub const WILDCARD_KEYS: usize = 1_024;
-/// Maximum size of the rollup that purges a key of a NATS key-value bucket. Even a full bucket must accept such a
-/// message.
+/// A rollup up to this size is accepted even if the stream is full. NATS clients purge a key of a key-value bucket with
+/// a small rollup, and that must work in a full bucket.
 const MARKER_BYTES: u64 = 384;
 
 impl State {
@@ -36,8 +36,8 @@ impl State {
             return Some(PublishOutcome::NoSuchTopic);
         };
         let rules = &stream.definition;
-        // A known id makes the message a duplicate, even if its content differs. Only Wiber's own clients get a
-        // conflict.
+        // A NATS message with a known id is a duplicate, even if its content differs. Only Wiber's own clients get a
+        // conflict error for reusing an id with other content.
         if record.client_id
             && let Some(offset) =
                 self.ids
@@ -116,7 +116,8 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // Accept the leader's message despite the limit, because it replaces its schedule or an expired message.
+            // Exempt this leader task from the limit on tracked records. Its message only replaces another one: the
+            // message that defined the schedule, or an expired message.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {

@@ -146,8 +146,8 @@ impl State {
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
-    /// Returns the record and the scope by which the dedup window remembers a cancellation. The record's id contains a space,
-    /// so it cannot collide with a message id.
+    /// Builds the dedup window's key for the cancellation of the message `id`, as `(placeholder record, id scope)`. The
+    /// placeholder's id contains a space, so it cannot collide with a message id.
     fn cancellation(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),

@@ -62,7 +62,8 @@ pub struct Consumers {
     idle: ByFilter,
     /// The consumers whose ledgers are *quiet*: they have nothing to count until a new record matches their filter.
     quiet: ByFilter,
-    /// The offsets that consumers have ended in the current entry, and whose records may now be deleted.
+    /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
+    /// These records may now be deleted.
     ended: Vec<(Key, Ended, Vec<u64>)>,
     /// The reports that are not yet applied to the cards of jobs, each with the name of its queue.
     pub(crate) reports: Vec<(Arc<str>, Report)>,
@@ -79,7 +80,7 @@ pub struct Consumers {
 struct Erasing {
     with_keys: bool,
     next: Bound<Key>,
-    /// The offset at which to continue among the pending records of the next consumer.
+    /// The offset at which the erasure resumes. It refers to the pending records of the consumer `next`.
     offset: u64,
 }
 
@@ -149,12 +150,12 @@ impl Consumers {
             .filter_map(|key| Some((key, self.get(key)?)))
     }
 
-    /// Returns when each consumer needs its next dead letter, the earliest first.
+    /// Returns `(due time, consumer)` for each consumer's next dead letter, the earliest first.
     pub fn due_letters(&self) -> impl Iterator<Item = &(u64, Key)> {
         self.summary.due_letters.iter()
     }
 
-    /// Returns the time of the replicated clock at which a group next has to act on a deadline.
+    /// Returns the earliest time at which any group has a deadline to handle, by the replicated clock.
     pub fn wake_ms(&self) -> Option<u64> {
         let firsts = self
             .summary
@@ -176,8 +177,9 @@ impl Consumers {
         groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
     }
 
-    /// Returns a time after `clock_ms` at which some consumer can redeliver a record. It may not be the earliest,
-    /// because only each consumer's first and last retry are indexed. `apply` itself has no work at that time.
+    /// Returns the due time of some retry after `clock_ms`. This is not always the earliest retry, because only each
+    /// consumer's first and last retry are indexed. At that time a record merely becomes deliverable; `apply` has
+    /// nothing to do.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.

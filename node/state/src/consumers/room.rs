@@ -14,8 +14,8 @@ const ASSURED: u64 = 1_000;
 /// While this many jobs retry in the cluster, the groups with the most retrying jobs deliver no new jobs. At 1.5 times this
 /// number, every group with at least [`ASSURED`] retrying jobs stops, too.
 const MAX_RETRYING: u64 = 2_000_000;
-/// To compare groups, their counts of retrying jobs are rounded down to a multiple of this number. A smaller count is
-/// rounded down to a power of two.
+/// The bucket width of the histogram that ranks groups by their retrying jobs. A count is rounded down to a multiple of
+/// `STEP`, or to a power of two if the count is below `STEP`.
 const STEP: u64 = 1_024;
 /// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
 /// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
@@ -27,8 +27,8 @@ const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 pub(crate) struct Load {
     pub pending: u64,
     pub retrying: u64,
-    /// The number of jobs that sleep or have just woken. At their limit, further sleeps are refused, but deliveries
-    /// continue.
+    /// The number of jobs that sleep or have just woken. When the cluster reaches its limit of sleeping jobs, further
+    /// sleeps are refused, but deliveries continue.
     pub sleeping: u64,
     pub error_bytes: u64,
 }
@@ -40,13 +40,14 @@ pub(crate) struct Loads {
     steps: BTreeMap<u64, usize>,
 }
 
-/// What is left of the limits.
+/// The remaining capacity under the limits that all consumers share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     pending: u64,
     /// A group with this many retrying jobs delivers no new ones.
     retrying: u64,
-    /// Whether a group that has reached the limit `retrying` may still deliver from lanes that have few retrying jobs.
+    /// Whether lanes with few retrying jobs are exempt from the `retrying` limit, and keep delivering when their group
+    /// reaches it.
     spares_lanes: bool,
     has_error_bytes: bool,
 }
@@ -54,7 +55,7 @@ pub(crate) struct Room {
 /// The effect of the shared limits on the lanes of one consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LaneRoom {
-    /// Whether a job may have its first delivery.
+    /// Whether the consumer may deliver new jobs, as opposed to only retries.
     pub takes_new: bool,
     /// The consumer's number of retrying jobs, if that number has reached `Room::retrying`.
     pub crowding: Option<u64>,

@@ -19,7 +19,7 @@ const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Finder {
     hasher: DefaultHashBuilder,
-    /// Empty before the first entry.
+    /// The shards of the index. They are allocated on first use.
     tables: Vec<HashTable<u64>>,
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Join {
     pub is_listed: bool,
     /// Whether the parent's handler has continued past the join.
     pub is_complete: bool,
-    /// Whether the parent does not wait for the children.
+    /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
     pub chore: Option<Chore>,
 }
@@ -46,9 +46,11 @@ pub(crate) enum Phase {
     Removed,
 }
 
-/// The remaining work on a join. The children from the position `next` on must still be updated after the parent's end
-/// or retry. Afterwards, the join is removed if its parent is gone. Otherwise the parent is woken if all children have
-/// ended.
+/// Background work on a join, which may span several log entries.
+///
+/// When the parent ends or is retried, the chore updates each child. `next` is the position of the next child to
+/// update. After the last child, the chore removes the join if the parent is gone. Otherwise it wakes the parent if all
+/// children have ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chore {
     pub next: u64,
@@ -98,8 +100,8 @@ fn place_in_page(position: u64) -> usize {
 }
 
 impl Child {
-    /// A `print` that matches every child. It is used after a restore under another name, because the hash includes the
-    /// queue's name.
+    /// A wildcard for the fingerprint `print`, which matches every child. It is used when a queue is restored under
+    /// another name, because the original fingerprints include the old name.
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
@@ -126,7 +128,8 @@ impl Join {
         self.is_complete && !self.is_detached
     }
 
-    /// Returns whether the children's cards must stay.
+    /// Returns whether the children's cards must be kept. They are kept while the parent can still run, unless the join
+    /// is detached.
     pub(crate) fn keeps_children(&self) -> bool {
         self.phase == Phase::Open && !self.is_detached
     }
@@ -248,7 +251,8 @@ impl Joins {
         }
     }
 
-    /// Notes that the parent has ended, was removed, or is open again after its end.
+    /// Records the new `phase` of the parent of the join `id`. Schedules a chore if the children must be updated or the
+    /// join must be removed.
     pub(crate) fn note_parent(&mut self, id: u64, phase: Phase) {
         self.edit(id, |join| {
             let retries = phase == Phase::Open && !join.is_complete && join.counts.dead > 0;

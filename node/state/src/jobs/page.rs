@@ -25,8 +25,9 @@ pub(crate) struct Page {
     pub times: Times,
 }
 
-/// The earliest end and the earliest due time among a page's cards, by the replicated clock. Timers exist per page, not
-/// per card, which keeps them cheap. A time may be too early, and is then corrected when the page is processed.
+/// The timers of one page: the earliest end time and the earliest deletion time of its cards, by the replicated clock.
+/// A timer per page is cheaper than a timer per card. A stored time can be earlier than the true one; processing the
+/// page corrects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
     /// See [`Card::finished_ms`].

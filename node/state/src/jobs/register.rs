@@ -15,8 +15,8 @@ use super::card::{Card, Slot};
 pub(crate) struct Register {
     pub queue: Arc<str>,
     pub dead_topic: Arc<str>,
-    /// The topic's next offset when the register was created. An earlier job gets a card only at its next attempt or
-    /// its end. That card has no id, because `apply` cannot read stored records.
+    /// The topic's next offset when the register was created. A job below this offset has no card until its next
+    /// attempt or its end. Its card then lacks the job's id, because `apply` cannot read stored records.
     pub first_offset: u64,
     /// The slot number that the next delayed job gets.
     pub next_delayed: u64,
@@ -24,7 +24,8 @@ pub(crate) struct Register {
     pub cancelled_delayed: u64,
     /// The topic's first offset at the last check for deleted records.
     pub start: u64,
-    /// The last purge of the whole queue: `(offset below which it deleted, time by the replicated clock)`.
+    /// The last purge of the whole queue, as `(offset, clock_ms)`. The purge deleted the jobs below `offset`, at the
+    /// time `clock_ms` of the replicated clock.
     pub purged: (u64, u64),
     /// The last early removal of an ended job: `(time by the replicated clock, milliseconds since the job's end)`.
     pub early: Option<(u64, u64)>,
@@ -40,7 +41,7 @@ pub(crate) struct Register {
     /// Delayed messages that predate the register get their cards one by one, in the order of their ids. This is the
     /// last id handled, or `None` when all are done.
     pub adopts_after: Option<Arc<str>>,
-    /// Whether cards may still point to dead letters below the start of the dead-letter topic.
+    /// Whether some cards may still refer to dead letters that were deleted from the start of the dead-letter topic.
     pub has_lost_letters: bool,
 }
 
@@ -55,8 +56,8 @@ impl Register {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
-    /// Returns whether `card` belongs to a done job that a purge has deleted. An open job that the purge has cancelled
-    /// keeps its card, so that clients can see the cancellation.
+    /// Returns whether the last purge covers `card`: the job is in the purged range, and was done by then. A job that
+    /// was still open is cancelled by the purge but keeps its card, so that clients can see the cancellation.
     pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
         let (below, clock_ms) = self.purged;
         slot < Slot::Offset(below)

@@ -32,7 +32,7 @@ wire! { Compact:
     struct RunRange { first, count }
 }
 
-/// The moment from which changes are written: the start of an index segment.
+/// The baseline for encoding a topic: only changes after this point are written. It is the start of an index segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Since {
     pub segment: u64,
@@ -178,7 +178,8 @@ impl Topic {
             last_log_index: end.last_log_index,
             ..Self::default()
         };
-        // A segment's file lacks `log_start_offset`. The value 0 makes `read_changes` keep the earlier one.
+        // A segment's file does not store `log_start_offset`. For a topic with records, leave the field at 0, which
+        // makes `read_changes` keep the previous value.
         let Some((meta, records)) = records else {
             topic.log_start_offset = end.high_watermark + 1;
             return topic;

@@ -69,7 +69,7 @@ impl Topic {
         next.filter(|next| *next < offsets.end)
     }
 
-    /// Counts the stored records of a lane among `offsets`, like [`Self::next_in_lane`].
+    /// Counts the stored records of `lane` within `offsets`. The lane index must already cover `offsets`.
     pub(crate) fn count_in_lane(&self, parts: u64, lane: &str, offsets: Range<u64>) -> u64 {
         if parts == 0 || offsets.is_empty() {
             return self.count(offsets);

@@ -39,8 +39,8 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The pause after a round that has failed at a message which this node cannot read.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
-/// A push consumer without a subscriber pauses between its checks for one. The pause grows by one `RETRY_PAUSE` per
-/// this many push consumers.
+/// Limits how often push consumers poll for a missing subscriber. The pause between two polls is
+/// `RETRY_PAUSE * (1 + push consumers / CHECKS_PER_PAUSE)`.
 const CHECKS_PER_PAUSE: usize = 1_000;
 /// Nodes take turns to request messages. For each node ahead of it, a node waits for the heartbeat interval divided by
 /// this number.
@@ -58,11 +58,11 @@ struct Round {
     wants: Wants,
     prospect: Prospect,
     revision: u64,
-    /// The grants that the plan would get.
+    /// The messages that this node expects to be granted if it requests the planned messages.
     grants: Vec<Grant>,
     /// `(nodes whose turn comes before this node's, all nodes that want messages)`.
     turns: (usize, usize),
-    /// With the replay policy `original`, the time of the consumer's creation.
+    /// The consumer's creation time. Set only if its replay policy is `original`.
     replays_until_us: Option<i64>,
     /// Whether this node may request the next messages in advance.
     may_advance: bool,
@@ -88,8 +88,8 @@ struct Driver<'a> {
     advance: Option<advance::Advance<'a>>,
     /// No advance request (`driver/advance.rs`) is made before this time, because the last one was refused.
     refused_until: Instant,
-    /// The number of pulls for which this node's state is fresh enough: the node has applied everything that was
-    /// committed before those pulls arrived.
+    /// How many pulls had arrived when this node last caught up with the leader. The local state includes everything
+    /// that was committed before those pulls arrived.
     current_for: u64,
     /// Caches an expensive count: `(remaining messages, expiry of the cached value)`.
     counted: Option<(u64, Instant)>,
@@ -97,7 +97,8 @@ struct Driver<'a> {
     /// Set after a failed read. The next round then reads its messages before it requests them.
     reads_first: bool,
     pace: Pace,
-    /// `(consumer revision, offset)`: with that revision, the search has found no new message below the offset.
+    /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
+    /// offset is valid only for that revision.
     searched: (u64, u64),
     /// The value of [`Wants::added_patient`] at the last search, if the search found nothing. An unchanged value means
     /// that no further pull has begun to wait.

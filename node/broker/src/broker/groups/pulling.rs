@@ -17,7 +17,8 @@ use crate::{
 /// How long a pull may search for records, even if the client does not want to wait. A filter may have to skip many
 /// records.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
-/// The pause after a commit that delivered nothing. This node's state may be behind, or its clock ahead.
+/// The pause after a committed pull that got no jobs. A pull can come back empty if this node's state lags or its clock
+/// runs ahead.
 const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
 /// A pull whose request has been submitted. If this value is dropped, the jobs go back to the group and their attempts

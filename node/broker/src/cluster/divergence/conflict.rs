@@ -1,7 +1,8 @@
-//! The last defence of committed entries: refuses appends and snapshots that contradict them.
+//! Protects this node's committed entries by refusing appends and snapshots that contradict them.
 //!
-//! The Raft engine does not look at entries that it has already committed. It reports them as stored, whatever the
-//! leader sent. A leader of the first release does not compare histories, so this node must notice the difference.
+//! The Raft engine does not check entries that it has already committed. It reports them as stored, whatever the leader
+//! sent. Normally the leader compares the two logs before it sends anything. A leader that runs Wiber's first release
+//! does not, so the follower must detect the conflict.
 
 use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
@@ -17,7 +18,8 @@ use crate::{
     replica::Replica,
 };
 
-/// Checks an append or a heartbeat before the engine gets it. Returns the answer if the engine must not get it.
+/// Checks an append or a heartbeat for conflicts. On `Ok`, the caller may pass it to the Raft engine. `Err` holds the
+/// response to send back instead.
 pub(crate) async fn check_append(
     replica: &Replica,
     append: &AppendRequest,
@@ -30,7 +32,8 @@ pub(crate) async fn check_append(
     let index = match contradicted(&replica.log, append).await {
         Some(index) => index,
         None if is_second_leader(replica, append.vote) => match can_compare_with(replica, from) {
-            // The second leader's log agrees with ours. This answer makes it step down, so the next term has one leader.
+            // The sender is a second leader of this term, but its log agrees with this node's. Answer with a higher
+            // vote, so that it steps down and a new term begins.
             Some(true) => return Err(Response::Append(AppendReply::HigherVote(next_term(replica)))),
             Some(false) => replica.log.first_of_term(append.vote.term),
             None => return Err(Response::Refused("the logs are not compared yet".to_owned())),
@@ -72,10 +75,11 @@ fn can_compare_with(replica: &Replica, id: RaftId) -> Option<bool> {
     Some(can_compare(&connected))
 }
 
-/// Checks a snapshot before it replaces this node's log. Returns the reason to refuse it.
+/// Checks a snapshot before it replaces this node's log. Fails if the snapshot contradicts a committed entry, or comes
+/// from a second leader of the same term.
 ///
-/// Also lets the log continue the leader's chain of hashes, so that the two logs can be compared later. If the leader
-/// does not answer, this node compares only its newest entries with others.
+/// Also fetches the leader's log hash at the snapshot's last entry. This node continues its hash chain from there, so
+/// that the two logs can be compared later. Without that hash, this node can compare only its newest entries.
 pub(crate) async fn check_snapshot(
     replica: &Replica,
     chunk: &SnapshotChunk,
@@ -97,8 +101,8 @@ pub(crate) async fn check_snapshot(
     Ok(())
 }
 
-/// Returns the first committed entry of this node that an append contradicts. `None` for appends of former leaders,
-/// which the engine refuses anyway.
+/// Returns the index of the first committed entry in `log` that `append` contradicts, if any. An append from an earlier
+/// term is not checked, because the Raft engine refuses it anyway.
 async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     let committed = log.committed()?;
     let is_outdated = append.vote.term < log.voted_term().max(committed.term);
@@ -126,7 +130,7 @@ async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     None
 }
 
-/// Returns whether this node has committed another entry at the index of `at`.
+/// Returns whether the entry at `at.index` is committed on this node with a term other than `at.term`.
 fn contradicts(log: &LogStore, committed: LogId, at: LogId) -> bool {
     let own = log.log().term_of(at.index);
     at.index <= committed.index && own.is_some_and(|term| term != at.term)

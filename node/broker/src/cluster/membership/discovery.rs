@@ -263,7 +263,7 @@ impl Discovery {
     fn report(&self, step: &Step) {
         match step {
             Step::Conflict { reason } => *self.refused.lock() = Some(reason.clone()),
-            // Keep the refusal here. The answer to the join request updates it.
+            // Leave `self.refused` unchanged. It is updated when the join request is answered.
             Step::Join { .. } => {}
             _ => *self.refused.lock() = None,
         }

@@ -63,8 +63,8 @@ impl Drop for Slot {
 }
 
 impl Busy {
-    /// Marks a join of the node `id` as in progress. Returns `None` if there already is one, even if it is for the same
-    /// node.
+    /// Marks a join of the node `id` as in progress. Returns `None` while any join is in progress, including an earlier
+    /// join of the same node.
     fn begin(&self, id: RaftId, name: &str) -> Option<Slot> {
         let mut current = self.0.lock();
         let Some(other) = current.as_mut() else {
@@ -160,9 +160,10 @@ impl Joining {
         }
     }
 
-    /// Decides about a request to join. Returns `None` if this leader cannot decide now. An admission needs a majority that
-    /// answers. A refusal also needs a committed membership, because a replaced leader, or a change that is later undone,
-    /// could refuse a rightful member.
+    /// Decides whether to admit a joining node. Returns `None` if this leader cannot decide now.
+    ///
+    /// To admit or refuse a node, the leader must have heard from a majority recently. To refuse, its membership must
+    /// also be committed. Otherwise it could refuse a rightful member based on an outdated or tentative membership.
     fn decide(&self, join: &JoinRequest, state: RaftState<'_>, timings: &Timings) -> Option<Admission> {
         let voters: BTreeSet<RaftId> = state.voters().collect();
         let members: Vec<Known<'_>> = state
@@ -264,7 +265,8 @@ impl Promotion {
             requested.is_none_or(|change| change.removes() != Some(name)),
             "it is being removed"
         );
-        // The leader does not remove itself. The operator's request continues when another node leads.
+        // Find the member that the joining node replaces. Skip the removal if that member is the leader itself. The
+        // operator's request is then completed when another node leads.
         let replaced = requested
             .filter(|change| change.adds() == Some(name))
             .and_then(Change::removes)

@@ -1,7 +1,7 @@
 //! Checks and repairs all files that a node reads at startup, except the log's segments.
 //!
-//! A running node knows what each small file must contain, and writes it again. An index segment is rebuilt from the log.
-//! The snapshot has a spare copy, and if that is damaged too, comes from another node.
+//! A damaged small file, such as the vote, is rewritten from memory. An index segment is rebuilt from the log. The
+//! snapshot is restored from its spare copy, or fetched from another node if both copies are damaged.
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -37,12 +37,13 @@ pub(crate) struct Files {
     pub local: Arc<Local>,
     pub kept: Arc<KeptFiles>,
     pub repairs: Arc<Repairs>,
-    /// Gets the reason if the disk fails to write.
+    /// Reports a fatal error: a repair has failed because the disk cannot be written.
     pub fatal: mpsc::Sender<String>,
 }
 
 impl Files {
-    /// Reports the repairs that readers of the index have made, and repeats failed ones. Runs forever.
+    /// Runs forever. Reports the index files that were repaired during reads, retries failed repairs, and checks the
+    /// small files regularly.
     pub(crate) async fn run(self: Arc<Self>) {
         let index = &self.replica.index;
         loop {
@@ -63,7 +64,8 @@ impl Files {
         }
     }
 
-    /// Returns everything that there is to check now.
+    /// Lists the parts to check: the small files, the snapshot, each saved index segment and each log segment's
+    /// summary.
     pub(super) fn parts(&self) -> Vec<Part> {
         let summaries = self
             .replica

@@ -1,4 +1,5 @@
-//! What passes from one coordinator of a group to the next: its events, and what is known about its deliveries.
+//! Keeps a group's events and failed deliveries when its coordinator is replaced. The *coordinator* decides which
+//! member of the group gets which record.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,12 +29,12 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Converts a time of the current coordinator to a time of the history.
+    /// Converts `now`, the time since the current coordinator started, to milliseconds since the history began.
     pub(super) fn at_ms(&self, now: Duration) -> i64 {
         i64::try_from((self.coordinator_start + now).as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Notes that a member joined, or that it left with the records `held`.
+    /// Adds an event for a member that has joined or left. `held` lists the offsets that a leaving member still held.
     pub(super) fn note_member(
         &mut self,
         now: Duration,

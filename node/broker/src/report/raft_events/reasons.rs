@@ -4,8 +4,9 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// If the leader has been silent for this many election timeouts, the cause is reported as an outage. A node first asks
-/// for votes after the leader's lease plus one timeout, so by then its earlier attempts must have found no majority.
+/// An election is attributed to an outage if the leader has been silent for this many election timeouts. A node first
+/// asks for votes much sooner: after the leader's lease plus one timeout. So a silence this long means that earlier
+/// elections found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
@@ -53,7 +54,8 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             silence,
             suspicion,
         } => {
-            // Show the suspicion level φ only from 1 upwards. It stays low if the leader still answers time probes.
+            // φ measures how strongly the leader is suspected to have failed. Omit a value below 1: φ stays low as long
+            // as the leader answers time probes.
             let phi = suspicion
                 .filter(|phi| *phi >= 1.0)
                 .map_or_else(String::new, |phi| format!(", φ {phi:.0}"));

@@ -1,4 +1,4 @@
-//! What a node tells about itself, as a trait, so that the admin port can be tested alone.
+//! The trait through which the admin port reads a node's status. It lets the port be tested without a real node.
 
 use std::{io, pin::Pin, time::Duration};
 

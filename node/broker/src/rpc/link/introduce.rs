@@ -1,8 +1,8 @@
-//! The start of a connection: both nodes say who they are and which frames they read.
+//! The handshake between two nodes: each says who it is and which frames it can read.
 //!
-//! Nodes of the first release close the connection when they receive [`Request::Hello`]. So a connection that is closed
-//! without an answer is opened again, and a peer that does this twice is taken for such a node. The next connection is
-//! then used without a hello.
+//! Wiber's first release has no handshake, and closes the connection on [`Request::Hello`]. If a peer closes two
+//! connections in a row without answering, it is assumed to run that release. A third connection is then opened and
+//! used without a handshake.
 
 use std::io;
 
@@ -16,11 +16,12 @@ use wiber_protocol::{
 use super::Local;
 use crate::platform::transport::{Connection, Transport};
 
-/// A peer that closes this many connections in a row without an answer does not know [`Request::Hello`].
+/// After a peer has closed this many connections in a row without answering, assume that it does not support
+/// [`Request::Hello`].
 const UNANSWERED_HELLOS: u32 = 2;
 
-/// Connects to the node at `address`. Returns the connection and what the node said about itself, if it knows the
-/// request. Fails if another node answers at this address.
+/// Connects to the node at `address`. Returns the connection and the peer's `Hello`, which is `None` if the peer is too
+/// old for the handshake. Fails if the peer's name is not `address.name`.
 pub(super) async fn connect(
     transport: &dyn Transport,
     address: &Member,

@@ -40,7 +40,7 @@ pub struct GetRequest {
     pub no_hdr: bool,
 }
 
-/// How far a batch has come.
+/// The progress of a request that reads a batch of messages.
 #[derive(Clone, Copy)]
 pub struct Progress {
     /// The number of further messages that the request matches.

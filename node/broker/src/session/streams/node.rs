@@ -1,7 +1,7 @@
 //! The operations of the NATS port that belong to no user: connecting to the other nodes, and storing the node's own
 //! messages.
 //!
-//! Only the [`Broker`] makes a [`NatsNode`], so a port with nothing but sessions can do none of this.
+//! Only the [`Broker`] can create a [`NatsNode`], so these operations cannot be reached through a user's session.
 
 use std::{
     io,
@@ -23,7 +23,7 @@ use crate::{
     timings::Timings,
 };
 
-/// The NATS port's part in the cluster.
+/// The handle through which the NATS port acts on behalf of the node, rather than of a user.
 #[derive(Clone)]
 pub struct NatsNode {
     /// A session without any right.
@@ -113,8 +113,8 @@ impl NatsNode {
         })
     }
 
-    /// Adds an answer, a delivery or a republished message to the stream of the subject `to`. The session that chose
-    /// this destination has checked its user's rights for it.
+    /// Stores `message` in the stream that captures the subject `to`. The message is a reply, a delivery or a
+    /// republished message. The user's right to `to` was already checked by the session that chose this subject.
     pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
         publisher.copy(to, message);
     }

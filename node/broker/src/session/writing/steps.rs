@@ -15,7 +15,8 @@ use crate::{
     refusal::AccessError,
 };
 
-/// A request that the user may make. It is checked before its value and its messages arrive.
+/// A handler's request about a step, after it has passed the rights check. The check runs before the step's value and
+/// messages arrive.
 pub struct StepWrite {
     op: StepOp,
     content_type: Option<String>,

@@ -45,12 +45,12 @@ impl From<&Record> for Cause {
     }
 }
 
-/// How much a batch needs log format 2, and because of which record.
+/// Whether a batch requires or merely prefers log format 2, and why.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Demand {
     None,
-    /// Format 1 can store the batch, but has a drawback: retention would delete its conversations, or the topic limit
-    /// is near.
+    /// Format 1 can store the batch, but format 2 is better. Either the batch writes to a conversation (a `dm:` topic),
+    /// which format 1 cannot exempt from retention, or the cluster is near format 1's topic limit.
     Preferred(Cause),
     /// Format 1 cannot store some of the records.
     Required(Cause),
@@ -61,7 +61,7 @@ pub(crate) enum Demand {
 pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 
 impl NewTopics {
-    /// Returns the demand of the next batch.
+    /// Returns whether the next batch, `records`, requires or prefers log format 2.
     pub(crate) fn demand(&mut self, records: &[Record], topics: &Topics) -> Demand {
         if let Some(record) = records.iter().find(|record| record.extras.is_some()) {
             return Demand::Required(record.into());

@@ -86,7 +86,8 @@ impl Consumers {
                 .filter(|(_, consumer)| consumer.backlog.lanes_have_news(end));
             keys.extend(concerned.map(|(key, _)| (key.clone(), true)));
         }
-        // Each entry starts with a different consumer, so that the budget does not always run out before the same consumers.
+        // Vary the first consumer from one log entry to the next. Otherwise the consumers at the end of the list could
+        // starve when the budget runs out.
         let mut keys: Vec<_> = keys.into_iter().collect();
         let first = now.log_index.wrapping_mul(0x9e37_79b9) % (keys.len() as u64).max(1);
         keys.rotate_left(usize::try_from(first).unwrap_or(0));

@@ -29,7 +29,7 @@ pub(crate) type Schedule = PagedSet<(u64, u64)>;
 /// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each of these has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// A delivery to any holder.
+    /// The job waits for its next delivery, which may go to any holder.
     Retry,
     /// A delivery to a holder that has no other job.
     Alone,
@@ -127,7 +127,7 @@ impl PendingJobs {
         &self.schedules[wait as usize]
     }
 
-    /// Returns the jobs of a schedule that are due at `now_ms`, the earliest first.
+    /// Returns the offsets of the jobs that wait for `wait` and are due at `now_ms`, the earliest first.
     pub(crate) fn due(&self, wait: Wait, now_ms: u64) -> impl Iterator<Item = u64> {
         let due = self
             .waiting(wait)
@@ -141,7 +141,7 @@ impl PendingJobs {
         (due_ms <= now_ms).then_some(offset)
     }
 
-    /// Returns when the first job of a schedule is due.
+    /// Returns the earliest due time among the jobs that wait for `wait`.
     pub(crate) fn first_ms(&self, wait: Wait) -> Option<u64> {
         self.waiting(wait).first().map(|(due_ms, _)| *due_ms)
     }
@@ -308,7 +308,8 @@ const HAS_TERMS: u8 = 32;
 const PER_STEPS: u8 = 64;
 const STEPS: [Steps; 3] = [Steps::None, Steps::Stored, Steps::SetAside];
 
-/// The encoding. Log format 2 stores only the fields of `put_base`, and later formats add those of `put_rest`.
+/// Encodes and decodes the pending jobs. Log format 2 stores only what `put_base` writes. Later formats also store what
+/// `put_rest` writes.
 impl PendingJobs {
     pub(crate) fn put_base(&self, out: &mut BytesMut) {
         put!(out, self.all.len() as u64);

@@ -21,11 +21,12 @@ use crate::consumers::{
     parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::Takers},
 };
 
-/// If the only worker of a group is silent, it still gets its full number of jobs for this many timeouts, because it may be
-/// collecting a batch before it answers.
+/// A grace period for a group's only worker, in acknowledgement timeouts. During this period, a silent worker still
+/// gets its full number of jobs, because it may be collecting a batch before it answers.
 const BATCH_TIMEOUTS: u64 = 3;
-/// If a group's only member stays silent, it eventually counts as hung. The threshold is the time in which timeouts
-/// would use up all attempts of this many records, one after another.
+/// Sets how long a group's only member may stay silent before it counts as hung: about
+/// `RECORDS_TO_HANG * max_deliveries` timeouts. In that time, this many records could use up their attempts one after
+/// another.
 const RECORDS_TO_HANG: u64 = 4;
 /// A job with steps is *set aside* if no worker that supports steps has room. One dispatch sets aside about this many
 /// jobs, and the next entry continues.
@@ -225,8 +226,8 @@ impl Consumer {
         if recalls {
             self.recall(context);
         }
-        // A job is set aside if no worker that supports its steps has room. That leaves capacity unused, so choose
-        // again.
+        // Choose jobs in a loop, to replace those that get set aside. A job with steps is set aside if no free worker
+        // supports steps.
         let mut set_aside = 0;
         while set_aside < MOST_SET_ASIDE {
             let (wanted, before) = (

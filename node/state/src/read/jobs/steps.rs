@@ -130,7 +130,8 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // Look for a hindrance even if the job has no steps, because a sleeping job may hold its key.
+        // Even a job without steps can be held up, because a sleeping job may have locked its key. So also look for a
+        // hindrance whenever the queue has sleeping jobs.
         let has_sleepers = self
             .consumers
             .get(&self.key_of(number))

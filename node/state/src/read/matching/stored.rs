@@ -92,14 +92,15 @@ impl State {
         (!self.has_many_candidates(pattern)).then(|| topics.map(|(_, topic)| topic).collect())
     }
 
-    /// Returns the chunk with the topic's first stored record from `offset` on.
+    /// Finds the topic's first stored record at or after `offset`, and returns the chunk that contains it.
     fn chunk_from(&self, topic: &Topic, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks
             .covering(topic.chunk_index(topic.next_stored(offset)?)?)
     }
 
-    /// Skips the topic's records in all chunks that end below the address `from`, and returns the next offset.
+    /// Converts the address `from` to an offset of `topic`, for the cleaned part of the log. A binary search skips the
+    /// records of all chunks that end below `from`.
     fn offset_in_chunks(&self, topic: &Topic, from: u64) -> u64 {
         let (mut first, mut beyond) = (topic.log_start_offset, topic.high_watermark + 1);
         while first < beyond {
@@ -116,7 +117,8 @@ impl State {
         first
     }
 
-    /// Returns the topic's first offset from the log entry `from` on. Interpolates within a sealed segment.
+    /// Returns the offset of the topic's first record in or after the log entry `from`. If `from` is inside a sealed
+    /// segment, the offset is a linear estimate.
     fn offset_near(&self, topic: &Topic, from: u64) -> u64 {
         let segment = self.index.segment_at(from);
         match segment.and_then(|segment| Some((segment, topic.segment_range_from(segment.first_index)?))) {

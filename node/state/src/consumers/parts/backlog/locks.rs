@@ -1,6 +1,8 @@
-//! The key locks for `order: key`, sorted so that the free key with the oldest record is found at once. The *search* is
-//! the consumer's cursor in the topic. A record is *passed* if the search skipped it because its key was locked.
-//! `order.rs` has the rules.
+//! The locks that make the jobs of a key run one at a time, for `order: key`. An index quickly finds the unlocked key
+//! with the oldest waiting record.
+//!
+//! The *search* is the consumer's cursor in the topic. A record is *passed* if the search skipped it because its key
+//! was locked. `order.rs` has the rules.
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -19,14 +21,16 @@ pub(super) struct Lock {
     pub from: u64,
     /// Whether a pending job holds the lock. Otherwise the key is *ready*, and `from` is the offset of its next record.
     pub is_taken: bool,
-    /// Whether the search has passed a record of the key. If so, `from` is the first such record.
+    /// Whether the search has skipped a record of this key because the key was locked. If so, `from` is the offset of
+    /// the first skipped record.
     pub has_passed: bool,
-    /// How many records the search had passed when the lock last changed. It is 0 before log format 4.
+    /// The number of this key's records that the search has skipped, as of the lock's last change. Always 0 before log
+    /// format 4.
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
-    /// Like `from`, but for each priority, because urgent records after `from` may already be delivered. See
-    /// [`Self::starts`].
+    /// For each priority, the offset at which the key's undelivered records begin. `from` alone is not enough, because
+    /// urgent records after it may already be delivered. `None` means `from` for every priority.
     pub starts: Option<Box<Starts>>,
 }
 
@@ -43,7 +47,7 @@ pub(super) struct Locks {
     /// Sorted by the key's hash first, so that a lookup compares few strings.
     by_key: Paged<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
-    /// The [`Lock::from`] and the key of each lock with [`Lock::has_passed`].
+    /// `(offset of the first passed record, key)` for each key that has passed records.
     passed: PagedSet<(u64, Arc<str>)>,
     passed_sum: u64,
 }
@@ -169,9 +173,11 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Passed<'a> {
-    /// Notes a passed record of `key`, and after enough such records tries to skip ahead within the range `later`.
-    /// Returns the offset at which the search may continue: all records before it have locked keys. `count` counts the
-    /// records in a range. Adds the work done to `steps`.
+    /// Notes that the search has passed a record of the locked `key`. After enough calls, tries to jump over a whole
+    /// run of locked records at the start of the offset range `later`.
+    ///
+    /// Returns the offset at which the search may continue, or `None` if there is no jump. `count` returns the number
+    /// of records in a range. The work done is added to `steps`.
     pub(super) fn leap(
         &mut self,
         topic: &Topic,
