@@ -26,8 +26,8 @@ use crate::{
     ui::{
         clock::Clock,
         controls::button,
-        parts::{paragraph, parameter, text_if},
-        sheet::anchor,
+        parts::{block, paragraph, parameter, text_if},
+        sheet::{anchor, bdi},
     },
 };
 
@@ -143,13 +143,39 @@ fn keep_in_view(top: Option<i32>, frames: u32) {
     });
 }
 
-/// The rate, failures, and waiting and running times of each name in a queue.
-#[component]
-pub fn NameCharts(queue: String) -> impl IntoView {
-    let (live, search) = (use_live(), use_location().search);
-    let loaded = rest::load::<Figures>(Refresh::Seconds(10), move || {
+pub(crate) fn load_figures(queue: String) -> Loaded<Figures> {
+    rest::load(Refresh::Seconds(10), move || {
         format!("/api/queues/{}/figures", encoded(&queue))
-    });
+    })
+}
+
+fn worst_finding(figures: &Figures, clock: Clock) -> Option<Markup> {
+    let of = figures.queues.first()?;
+    let times = of
+        .names
+        .iter()
+        .filter_map(|name| RunningTime::of(&of.queue, name, &of.marks, figures.at_ms));
+    let slow: Vec<_> = times.filter(|time| time.slowdown.is_some()).collect();
+    let worst = slow.iter().max_by(|a, b| a.factor().total_cmp(&b.factor()))?;
+    let others = counted(slow.len() as u64 - 1, "more name is", "more names are");
+    Some(markup!(
+        r##"<p><b>{}</b> {} {}<a href="#names" rel="external">See the charts</a></p>"##,
+        bdi(worst.name.as_deref().unwrap_or(texts::nameless(worst.others))),
+        texts::finding(worst, clock),
+        text_if(slow.len() > 1, others + " slow. ")
+    ))
+}
+
+/// The line below a queue's headline about the name that has slowed down most.
+pub(crate) fn slow_note(loaded: Loaded<Figures>) -> AnyView {
+    let live = use_live();
+    let note = move |of: &Figures| worst_finding(of, texts::clock(live, of.at_ms)).unwrap_or_default();
+    block("slow-note", memo(move || loaded.read(note)))
+}
+
+/// The rate, failures, and waiting and running times of each name in a queue.
+pub(crate) fn name_charts(loaded: Loaded<Figures>) -> AnyView {
+    let (live, search) = (use_live(), use_location().search);
     let (chosen, shows_all) = (RwSignal::new(None), RwSignal::new(false));
     let span = memo(move || chosen.get().unwrap_or_else(|| loaded.read(Span::fitting)));
     let rows = memo(move || {
@@ -189,7 +215,7 @@ pub fn NameCharts(queue: String) -> impl IntoView {
         <section id="names" class="names" aria-label="Jobs by name">
             <div class="title">
                 <h2>"Jobs by name"</h2>
-                <p>"Times are means. A dashed line marks a new version of the workers."</p>
+                <p>"A bold time is the latest point’s mean; the other figures cover the chart. A dashed line marks a new version."</p>
                 {switch(span, chosen)}
             </div>
             <div class="set">{content}</div>

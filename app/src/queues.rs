@@ -62,6 +62,7 @@ fn state(queue: &QueueRow) -> Markup {
         _ if queue.deferred_until_ms.is_some() => "deferred by a worker".to_owned(),
         1.. if of.held_by.is_some() => backlog(of),
         _ if of.done_per_s >= 0.05 => format!("working, {}", per_second(of.done_per_s)),
+        0 if counts.sleeping > 0 => counted(counts.sleeping, "job sleeps", "jobs sleep"),
         0 => "idle".to_owned(),
         _ if counts.running > 0 => "working".to_owned(),
         _ if counts.waiting > 0 => "jobs wait".to_owned(),
@@ -272,5 +273,20 @@ pub fn QueuesPage() -> impl IntoView {
             {content}
             {schedules(String::new(), names)}
         </div>
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::jobs::Queue;
+
+    use super::*;
+
+    #[test]
+    fn a_queue_with_sleeping_jobs_is_not_idle() {
+        let mut queue = QueueRow::new(Queue::default(), None);
+        assert!(state(&queue).contains("idle"));
+        queue.counts.sleeping = 2;
+        assert!(state(&queue).contains("sleep"));
     }
 }

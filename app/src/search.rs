@@ -9,7 +9,7 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{role::UserRole, search::JobSearch, words::encoded};
 
-use self::findings::{add, gaps, headline, inside_note, reach, rows, suggestions, weight};
+use self::findings::{absence, add, gaps, headline, inside_note, reach, rows, suggestions, weight};
 use crate::{
     api::ApiError,
     job_table::table,
@@ -55,15 +55,15 @@ fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
             None => follow(&pages::search(typed.trim())),
         }
     };
-    let hint = if may(UserRole::Publish) {
-        "id, key, name, or any text in it"
+    let (label, hint) = if may(UserRole::Publish) {
+        ("Find a job", "id, key, name, or any text in it")
     } else {
-        "the whole name of a job"
+        ("Find by name", "the whole name of a job")
     };
     view! {
         <form class="job-search" role="search" aria-label="All queues" action=prefixed("/jobs") on:submit=submit>
             <label>
-                <span>"Find a job"</span>
+                <span>{label}</span>
                 <input type="search" name="find" placeholder=hint autocomplete="off" spellcheck="false" value=sought.get_untracked() node_ref=input />
             </label>
             <button class="btn">"Search"</button>
@@ -166,8 +166,13 @@ impl Search {
 fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     let (search, live) = (Search::begin(&sought), use_live());
     let Search { found, first, .. } = search;
+    let (words, may_read) = (sought.clone(), may(UserRole::Publish));
+    let nothing = memo(move || absence(&words, found.read().as_ref(), may_read));
     let words = sought.clone();
     let others = memo(move || {
+        if !may_read {
+            return markup!("The role look finds a job only by its whole name, not by its id or its data.");
+        }
         found
             .read()
             .iter()
@@ -211,14 +216,6 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
             .map(|error| error.detail)
             .unwrap_or_default()
     });
-    let may_read = may(UserRole::Publish);
-    let nothing = memo(move || {
-        match &*found.read() {
-        Some(found) if found.next.is_none() && may_read => "A job is found only while it is stored. A done job stays for its queue’s keep_done, by default an hour.",
-        Some(found) if found.next.is_none() => "The role look finds a job only by its whole name.",
-        _ => "Nothing so far.",
-    }.to_owned()
-    });
     let listed = move |inside| {
         memo(move || {
             found
@@ -231,7 +228,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     let note: Memo<String> = memo(move || found.read().iter().map(inside_note).collect());
     let inside = section(
         "",
-        "Inside longer numbers",
+        "Inside longer numbers or generated ids",
         span("", note),
         vec![table(listed(true), true, memo(String::new), None)],
     );

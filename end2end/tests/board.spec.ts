@@ -214,7 +214,7 @@ test('a NATS consumer is paused, and what it gave up is redriven and dropped', a
   await expect(dashboard.headline).toContainText(/2\sdead letters/);
   await dashboard.press('redrive job 1');
   await expect(counts(page)).toHaveText(['1', '0', '0', '1', '0', '0', '0']);
-  await dashboard.press('drop: all 1 dead');
+  await dashboard.press('drop: the dead job');
   await dashboard.press('Yes, drop');
   await expect(counts(page)).toHaveText(['1', '0', '0', '0', '0', '1', '0']);
   await dashboard.press('Pause');

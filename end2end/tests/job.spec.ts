@@ -47,10 +47,12 @@ test('the page follows a job through a failure, its children and a signal', asyn
     page.on('request', (sent) => loads.push(sent.url()));
     await button(page, 'Retry now').press('Enter');
     await expect(page.locator('.job-answer')).toBeFocused();
+    await expect(page.locator('.job-answer')).toHaveText('The job may start now.');
     await traceback.selectText();
     run = await orders.pull();
     await run('progress', { fraction: 0.4, text: 'secret packing' });
     await expect(dashboard.headline).toHaveText('fulfil runs on web-2');
+    await expect(page.locator('.job-answer')).toHaveText('');
     expect(await page.evaluate(() => String(getSelection()))).toBe(TRACEBACK);
     await button(page, 'Edit and enqueue again…').press('Enter');
     const editor = page.getByLabel('The data of the new job');
@@ -83,6 +85,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
     await dashboard.press('1 dead');
     await page.getByRole('link', { name: 'pack-0' }).press('Enter');
     await expect(dashboard.headline).toHaveText('pack-0 is dead: ValueError: secret box');
+    await expect(button(page, 'Drop…')).toBeVisible();
     await page.getByRole('link', { name: '..', exact: true }).click();
     await expect(page).toHaveURL(/orders\/job\?id=\.\.&serial=/);
   });
@@ -141,7 +144,10 @@ test('the page follows a job through a failure, its children and a signal', asyn
     await page.route('**/api/jobs?*find=slow*', (route) =>
       route.fulfill({ json: { exact: [], jobs: [], next: 'n', looked: ++steps, stored: 1e6, back_to_ms: 0, queues: 3, unsearched_count: 0, unsearched: [] } }),
     );
-    await dashboard.open('/jobs?find=4711');
+    await dashboard.open('/jobs?find=order%204711');
+    await expect(region(page, 'Jobs')).toContainText('The text is matched exactly');
+    await page.getByRole('link', { name: '4711', exact: true }).click();
+    await expect(dashboard.headline).toContainText('“4711”');
     await expect(dashboard.headline).toHaveText(/jobs? match/);
     await expect(page.locator('mark').last()).toHaveText('4711');
     await expectGoodLooks(page, 'search');

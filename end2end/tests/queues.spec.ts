@@ -87,7 +87,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
       await expect(async () => {
         const html = await (await request.get(`/queues${path}`, { headers: { authorization: `Bearer ${cluster.token('look')}` } })).text();
         expect(html).toContain(seen);
-        expect(html).not.toMatch(/secret|data-act/);
+        expect(html).not.toMatch(/secret|data-act|or drop them/);
       }).toPass();
     }
   });
@@ -96,7 +96,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await enter('button', 'retry job ..');
     await expect(region('Jobs')).toContainText(/Retried 1\sjob/);
     await enter('link', '1 retrying');
-    await enter('button', 'cancel all 1 retrying');
+    await enter('button', 'cancel the retrying job');
     await enter('button', 'Yes, cancel');
     await expectCounts('12 1 1 0 1 1 1 1 0');
     await expect(region('Jobs')).toContainText(/Cancelled 1\sjob/);

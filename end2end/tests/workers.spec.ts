@@ -77,6 +77,8 @@ test('workers lead to their jobs, and slow jobs to their deploy', async ({ clust
     const first = names.locator('.name-row').first();
     await expect(first).toContainText('since version 1.4 at 14:05');
     await expect(first).toBeInViewport();
+    await expect(first.locator('figcaption')).toContainText(['latest runs', 'latest waits', 'failed attempts']);
+    await expect(page.locator('.slow-note')).toContainText(/takes .* as long as before.*See the charts/);
     await expect(first.locator('figure').first().locator('.chart-deploy')).toHaveText(['1.4', '', /^9fce/]);
     await names.getByRole('button', { name: 'show all 7 names' }).press('Enter');
     await expect(names.locator('h3')).toHaveText(['render', 'look_up_tax', 'archive', /^�<b>long/, 'a job without a name', 'remind', 'void']);

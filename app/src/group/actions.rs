@@ -3,7 +3,11 @@
 use leptos::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use wiber_api::{attention::jobs, board::Handled, words::encoded};
+use wiber_api::{
+    attention::jobs,
+    board::Handled,
+    words::{encoded, grouped},
+};
 use wiber_protocol::{
     job::{JobPage, Steered},
     jobs::{JobState, MAX_LISTED_JOBS},
@@ -55,6 +59,14 @@ pub(super) struct Request {
     pub chosen: Chosen,
     /// The jobs in words, such as "job 7".
     pub name: String,
+}
+
+/// Names all `count` jobs of a state.
+pub(super) fn all_of(count: u64, state: &str) -> String {
+    match count {
+        1 => format!("the {state} job"),
+        _ => format!("all {} {state}", grouped(count)),
+    }
 }
 
 /// Returns the verbs for the jobs of a state.

@@ -26,6 +26,8 @@ pub(super) struct Causes {
     pub error: String,
     /// The limits of the topic.
     pub limits: String,
+    /// Whether the user has the buttons that the advice names.
+    pub may_operate: bool,
 }
 
 pub fn messages(count: u64) -> String {
@@ -130,6 +132,7 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
         }
         Some(Harm::Lost) => format!("They were deleted before they were done. Raise the topic’s limit ({}), or add workers.", causes.limits),
         Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
+        Some(Harm::Hung) if !causes.may_operate => "The job has not timed out, but is slower than expected.".to_owned(),
         Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
         Some(Harm::NoWorker) if of.lacks_worker_for_steps => "Jobs that have steps go only to such a worker. Upgrade the workers’ library.".to_owned(),
         Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
@@ -137,9 +140,11 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
             "No worker is connected, and nobody has pulled lately. The jobs wait for the next worker."
                 .to_owned()
         }
+        Some(Harm::Poison) if !causes.may_operate => "The fault is probably in that job.".to_owned(),
         Some(Harm::Poison) => {
             "The fault is probably in that job: cancel it, or mend its cause and run it now.".to_owned()
         }
+        Some(Harm::Parked | Harm::Dead) if !causes.may_operate => "Dead jobs wait for somebody with the role operate.".to_owned(),
         Some(Harm::Parked | Harm::Dead) => {
             let verb = if group.summary.group == QUEUE_GROUP { "retry" } else { "redrive" };
             format!("Mend the cause and {verb} the dead jobs, or drop them.")

@@ -19,7 +19,7 @@ use wiber_protocol::{
 use self::rows::{columns_of, row};
 use super::{
     Group,
-    actions::{Actions, Chosen, Filter, Request, label, verbs},
+    actions::{Actions, Chosen, Filter, Request, all_of, label, verbs},
     editing::editor,
     tabs::{bar, tab},
 };
@@ -135,11 +135,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
             ];
             format!("all {} jobs{}", state.word(), parts.concat())
         } else {
-            format!(
-                "all {} {}",
-                grouped(group.read(|_, group| count_of(group, state))),
-                state.word()
-            )
+            all_of(group.read(|_, group| count_of(group, state)), state.word())
         }
     };
     // The buttons must not seem to mean a text that is only typed.

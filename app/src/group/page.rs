@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     api::ApiError,
-    names::NameCharts,
+    names::{load_figures, name_charts, slow_note},
     pages,
     reactive::memo,
     rest::{self, Body, Listing, Loaded, Refresh},
@@ -87,6 +87,7 @@ fn names_in(path: &str) -> [String; 2] {
 }
 
 fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
+    let may_operate = may(UserRole::Operate);
     let worst = memo(move || group.read(|_, group| group.summary.progress().harms.first().copied()));
     let listing = rest::load::<Listing>(Refresh::Seconds(5), move || {
         text_if(
@@ -126,6 +127,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
         Causes {
             error: error.unwrap_or_default(),
             limits: limits.unwrap_or_default(),
+            may_operate,
         }
     })
 }
@@ -256,10 +258,11 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
 /// The parts of a queue whose jobs have records. Those about offsets are folded away.
 fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
     let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
+    let figures = load_figures(topic.get());
     let below = vec![
         parked(group, actions),
         schedules(topic.get(), memo(move || vec![topic.get()])),
-        view! { <NameCharts queue=topic.get() /> }.into_any(),
+        name_charts(figures),
         view! { <QueueWorkers queue=topic.get() /> }.into_any(),
         lanes(group, actions),
         settings(group),
@@ -277,7 +280,7 @@ fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Op
         deletion(group, deleting),
     ];
     view! {
-        {states}
+        {vec![slow_note(figures), states]}
         <div class="board of-queue">{vec![list, errors::errors(group, errors, actions)]}</div>
         {below}
         <details class="queue-log">

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use wiber_api::{bidi::isolated, role::UserRole};
-use wiber_protocol::job::{JobStatus, Steered, StepKind, StepState};
+use wiber_protocol::job::{JobRecord, JobStatus, Steered, StepKind, StepState};
 
 use super::{copying::Draft, state::Job};
 use crate::{
@@ -36,13 +36,26 @@ impl Form {
 pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError> {
     let state = answer.state.map_or("gone", JobStatus::word);
     match (answer.count, answer.skipped) {
-        (0, 0) => Err(ApiError::new(format!("Nothing changed: the job is {state} now."))),
+        (0, 0) => Err(ApiError::new(format!(
+            "Nothing changed: the job was {state} by then."
+        ))),
         (0, _) => Err(ApiError::new(
             "Not retried: another job has its unique name. Retry it when that job has ended.".to_owned(),
         )),
+        _ if action == "drop" => Ok("Dropped. The job counts as cancelled.".to_owned()),
         _ if action == "cancel" => Ok("Cancelled.".to_owned()),
         _ => Ok("The job may start now.".to_owned()),
     }
+}
+
+/// When a job last started, and whether it can never start again.
+type Stage = (Option<i64>, bool);
+
+fn stage(job: &JobRecord) -> Stage {
+    (
+        job.attempts.last().map(|last| last.started_ms),
+        job.state > JobStatus::Dead,
+    )
 }
 
 #[derive(Clone, Copy)]
@@ -50,19 +63,33 @@ pub(super) struct Actions {
     job: Job,
     open: RwSignal<Option<Form>>,
     operation: Operation,
+    /// Set if the last action's note is true only while the job stays at this stage.
+    noted_at: RwSignal<Option<Stage>>,
 }
 
 impl Actions {
     pub(super) fn new(job: Job) -> Self {
+        let (operation, noted_at) = (Operation::default(), RwSignal::new(None));
+        Effect::new(move |_| {
+            let has_moved = noted_at
+                .get()
+                .is_some_and(|then: Stage| then != stage(&job.record.read()));
+            if has_moved && matches!(operation.result.get(), Some(Ok(_))) {
+                operation.result.set(None);
+            }
+        });
         Self {
             job,
             open: RwSignal::new(None),
-            operation: Operation::default(),
+            operation,
+            noted_at,
         }
     }
 
-    /// A refusal leaves the form open, with what was typed.
-    fn run(self, request: impl Future<Output = Result<String, ApiError>> + 'static) {
+    /// A refusal leaves the form open, with what was typed. A note that `expires` goes when the job starts or ends.
+    fn run(self, expires: bool, request: impl Future<Output = Result<String, ApiError>> + 'static) {
+        self.noted_at
+            .set(expires.then(|| stage(&self.job.record.read_untracked())));
         self.operation.start(async move {
             let result = request.await;
             self.job.outline.reload();
@@ -76,7 +103,10 @@ impl Actions {
 
     fn steer(self, action: &'static str) {
         let address = self.job.address.get_untracked();
-        self.run(async move { steered(action, &address.post(action, json!({})).await?) });
+        let route = if action == "drop" { "cancel" } else { action };
+        self.run(action == "retry", async move {
+            steered(action, &address.post(route, json!({})).await?)
+        });
     }
 
     pub(super) fn buttons(self) -> AnyView {
@@ -98,6 +128,13 @@ impl Actions {
                 request_animation_frame(|| focus(".job-form :is(input, textarea, button.word)"));
             })
         };
+        let end = move || {
+            if state() == Some(JobStatus::Dead) {
+                "Drop…"
+            } else {
+                "Cancel…"
+            }
+        };
         let has_data = move || state().is_some() && job.texts.read(|texts| texts.data.is_some());
         let buttons = vec![
             button("btn primary", text(move || retry().to_owned()), move || {
@@ -110,7 +147,7 @@ impl Actions {
             ),
             opener(
                 Form::Cancel,
-                text(move || text_if(may_operate && is_open(), "Cancel…")),
+                text(move || text_if(may_operate && is_open(), end())),
             ),
         ];
         view! { <div class="actions">{buttons}</div> }.into_any()
@@ -161,6 +198,10 @@ impl Actions {
     }
 
     fn cancel_form(self) -> AnyView {
+        let (verb, label) = match self.job.record.read().state {
+            JobStatus::Dead => ("drop", "Drop the job"),
+            _ => ("cancel", "Cancel the job"),
+        };
         let question = memo(move || {
             let record = self.job.record.read();
             let has_children = record
@@ -169,14 +210,14 @@ impl Actions {
                 .any(|step| step.state == StepState::Open && step.kind == StepKind::Join);
             let children = text_if(has_children, " and the children that it waits for");
             format!(
-                "Really cancel this {} job{children}? This cannot be undone.",
+                "Really {verb} this {} job{children}? This cannot be undone.",
                 record.state.word()
             )
         });
         self.form(
-            "Cancel the job",
+            label,
             vec![paragraph("", question)],
-            Box::new(move || self.steer("cancel")),
+            Box::new(move || self.steer(verb)),
         )
     }
 
@@ -195,7 +236,7 @@ impl Actions {
             let (address, name, data) = (self.job.address.get(), name.get(), data.get());
             let asleep = self.job.record.get().sleeps_in;
             let other = asleep.filter(|step| step.kind == StepKind::Wait && step.name != name);
-            self.run(async move {
+            self.run(other.is_some(), async move {
                 if name.is_empty() {
                     return Err(ApiError::new(
                         "Give the name of the signal, as in the handler’s wait.".to_owned(),
@@ -230,7 +271,7 @@ impl Actions {
         let (draft, follow) = (Draft::new(self.job), follower());
         let send = move || {
             let (sending, follow) = (draft.send(), follow.clone());
-            self.run(async move {
+            self.run(false, async move {
                 let copy = sending.await?;
                 // The user may have gone to another page meanwhile.
                 if !self.open.is_disposed() {

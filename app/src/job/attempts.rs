@@ -49,8 +49,8 @@ pub(super) fn named(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String,
             .map(|before| before.outcome)
         {
             None => "",
-            Some(Some(AttemptOutcome::Slept | AttemptOutcome::Deferred)) => ", resumed",
-            Some(_) => ", anew",
+            Some(Some(AttemptOutcome::Slept | AttemptOutcome::Deferred)) => " (resumed)",
+            Some(_) => " (retried)",
         };
         (
             format!("{}-{twins}", attempt.started_ms),

@@ -97,7 +97,7 @@ fn chooser(job: Job, choice: RwSignal<Choice>) -> AnyView {
             ..Choice::default()
         });
     };
-    view! { <label>"of the join "<select on:change=choose>{options}</select></label> }.into_any()
+    view! { <label>"started by "<select on:change=choose>{options}</select></label> }.into_any()
 }
 
 fn tabs(counts: Memo<ChildCounts>, choice: RwSignal<Choice>) -> AnyView {

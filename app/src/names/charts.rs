@@ -147,7 +147,7 @@ impl Span {
             Line {
                 class: if total.failed > 0 { "alarm" } else { "qq" },
                 values: &failed,
-                caption: ("failed", compact(total.failed)),
+                caption: ("failed attempts", compact(total.failed)),
             },
         ];
         let times = |title, part: fn(&Bucket) -> Durations, slowdown| {
@@ -170,8 +170,8 @@ impl Span {
             draw(&lines, Unit::Ms, slowdown)
         };
         let charts = [
-            times("runs", |of| of.ran, slowdown),
-            times("waits", |of| of.waited, None),
+            times("latest runs", |of| of.ran, slowdown),
+            times("latest waits", |of| of.waited, None),
             draw(&rates, Unit::Per(unit), None),
         ];
         charts.iter().collect()

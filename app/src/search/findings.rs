@@ -18,6 +18,8 @@ use crate::{
 };
 
 const LISTED_INSIDE: usize = 50;
+/// A part of a generated id that is this long does not match by chance.
+const TELLING_ID_BYTES: usize = 8;
 
 /// Returns the figures of `step` with the jobs of both. A job that has moved during the search is listed once.
 pub(super) fn add(mut all: JobSearch, step: JobSearch) -> JobSearch {
@@ -42,16 +44,35 @@ fn jobs(found: &JobSearch) -> impl Iterator<Item = &FoundJob> {
     found.exact.iter().chain(&found.jobs)
 }
 
-/// Returns whether a number was found only inside a longer one. Among a million jobs, hundreds of those would bury order 4711.
+/// Returns whether an id has one of the forms that the nodes and the libraries generate.
+fn is_generated(id: &str) -> bool {
+    let hex_length = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_hexdigit())
+            .then_some(part.len())
+    };
+    let lengths: Vec<_> = id.split('-').map(hex_length).collect();
+    matches!(
+        lengths[..],
+        [.., _, Some(12), Some(_)]
+            | [Some(16), Some(_)]
+            | [Some(24 | 32)]
+            | [Some(8), Some(4), Some(4), Some(4), Some(12)]
+    )
+}
+
+/// Returns whether the text was found only inside a longer number or a generated id. Among a million jobs, hundreds of those would
+/// bury order 4711. The node reports a match in the id only if no other field has one as good.
 fn is_inside(found: &FoundJob) -> bool {
     found.matched.as_ref().is_some_and(|hit| {
         let is_digit = |letter: char| letter.is_ascii_digit();
         (hit.text.starts_with(is_digit) && hit.before.ends_with(is_digit))
             || (hit.text.ends_with(is_digit) && hit.after.starts_with(is_digit))
+            || (hit.field == "id" && hit.text.len() < TELLING_ID_BYTES && is_generated(&found.job.id))
     })
 }
 
-/// Counts the plain matches, and those inside longer numbers.
+/// Counts the plain matches, and those inside longer numbers or generated ids.
 fn counts(found: &JobSearch) -> (usize, usize) {
     let inside = jobs(found).filter(|job| is_inside(job)).count();
     (jobs(found).count() - inside, inside)
@@ -63,7 +84,7 @@ pub(super) fn weight(found: &JobSearch) -> usize {
     plain + inside / 40
 }
 
-/// Introduces the table of the matches inside longer numbers.
+/// Introduces the table of the matches inside longer numbers or generated ids.
 pub(super) fn inside_note(found: &JobSearch) -> String {
     let (_, inside) = counts(found);
     let cut = text_if(
@@ -73,7 +94,7 @@ pub(super) fn inside_note(found: &JobSearch) -> String {
     text_if(
         inside > 0,
         format!(
-            "{} it with further digits.{cut}",
+            "{} it only there, probably by chance.{cut}",
             counted(inside as u64, "job has", "jobs have")
         ),
     )
@@ -87,7 +108,7 @@ pub(super) fn headline(sought: &str, found: Option<&JobSearch>) -> String {
         Some(found) => {
             let so_far = text_if(found.next.is_some() || found.unsearched_count > 0, " so far");
             match counts(found) {
-                (0, 1..) => format!("Only longer numbers match {quoted}{so_far}"),
+                (0, 1..) => format!("Only longer numbers or ids match {quoted}{so_far}"),
                 (0, 0) => format!("No job matches {quoted}{so_far}"),
                 (count, _) => format!(
                     "{} {quoted}{so_far}",
@@ -121,7 +142,22 @@ pub(super) fn reach(found: &JobSearch, clock: Clock) -> String {
     )
 }
 
-/// Suggests other texts while nothing matches: the single words, and the form in which many JSON encoders store letters like `ü`.
+/// Says why the table of plain matches may be empty.
+pub(super) fn absence(sought: &str, found: Option<&JobSearch>, may_read: bool) -> String {
+    let rule = text_if(
+        may_read && !sought.is_empty(),
+        "The text is matched exactly, with its spaces and quotes. ",
+    );
+    rule + match found {
+        Some(found) if found.next.is_none() => {
+            "Only stored jobs are found: a done job stays for its queue’s keep_done, by default an hour."
+        }
+        _ => "Nothing so far.",
+    }
+}
+
+/// Suggests other texts while there is no plain match: the single words, numbers first, and the form
+/// in which many JSON encoders store letters like `ü`.
 pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
@@ -129,10 +165,13 @@ pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
     };
     let escaped: String = sought.encode_utf16().map(escape).collect();
     let words = sought
-        .split([' ', '"', ':', ',', '{', '}'])
+        .split([' ', '"', '\'', ':', '=', '#', ',', '{', '}'])
         .chain([escaped.as_str()]);
-    let others: Vec<_> = words.filter(|word| word.len() > 1 && *word != sought).collect();
-    if others.is_empty() || jobs(found).next().is_some() {
+    let (mut others, plain): (Vec<_>, Vec<_>) = words
+        .filter(|word| (word.len() > 1 || word.parse::<u8>().is_ok()) && *word != sought)
+        .partition(|word| word.starts_with(|letter: char| letter.is_ascii_digit()));
+    others.extend(plain);
+    if others.is_empty() || counts(found).0 > 0 {
         return Markup::default();
     }
     let links = others.iter().enumerate().map(|(at, word)| {
@@ -143,7 +182,7 @@ pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
         )
     });
     markup!(
-        "The text must occur exactly as it is stored. Try {}.",
+        "The text must occur exactly as it is stored, and JSON is often stored without spaces. Try {}.",
         links.collect::<Markup>()
     )
 }
@@ -172,7 +211,7 @@ pub(super) fn gaps(found: &JobSearch) -> Markup {
     count.into_iter().chain(causes).collect()
 }
 
-/// Returns the plain matches, or those `inside` longer numbers.
+/// Returns the plain matches, or those `inside` longer numbers or generated ids.
 pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<Listed> {
     let chosen = jobs(found).enumerate().filter(|(_, of)| is_inside(of) == inside);
     let rows = chosen.map(|(at, of)| {
@@ -231,6 +270,28 @@ mod tests {
         assert!(suggestions("\"order\": 4711", &none).contains(">4711<"));
         assert!(suggestions("Müller", &none).contains(r">M\u00fcller<"));
         assert_eq!(suggestions("4711", &none), "");
+    }
+
+    #[test]
+    fn a_short_part_of_a_generated_id_is_no_plain_match() {
+        for (id, field, text, is_plain) in [
+            ("n1-ddc905c585b6-4711", "id", "4711", false),
+            ("fd1ffa0744f7e86b-4711", "id", "4711", false),
+            ("fd1ffa0744f7e86b4711abcd", "id", "4711", false),
+            ("fd1ffa07-44f7-4711-a86b-ddc905c585b6", "id", "4711", false),
+            ("n1-ddc905c585b6-4711", "data", "4711", true),
+            ("n1-ddc905c585b6-4711", "id", "85b6-4711", true),
+            ("invoice-4711", "id", "4711", true),
+        ] {
+            let mut found = step(&[1], None);
+            found.jobs[0].job.id = id.into();
+            let hit = found.jobs[0]
+                .matched
+                .insert(wiber_protocol::job::JobMatch::default());
+            (hit.field, hit.text) = (field.into(), text.into());
+            assert_eq!(rows(&found, true).is_empty(), is_plain, "{text} in {id}");
+            assert_eq!(suggestions("order 4711", &found).is_empty(), is_plain);
+        }
     }
 
     #[test]

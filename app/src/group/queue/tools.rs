@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_navigate;
-use wiber_api::{bidi::isolated, role::UserRole, words::grouped};
+use wiber_api::{bidi::isolated, role::UserRole};
 use wiber_protocol::{job::JobStatus, jobs::JobState};
 
 use super::{Address, Board, api_path};
@@ -33,7 +33,7 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         has_jobs.then(|| format!("all {} jobs{}", state.word(), address.conditions()))?
     } else {
         let count = board.counts.read().of(state);
-        (count > 0).then(|| format!("all {} {}", grouped(count), state.word()))?
+        (count > 0).then(|| actions::all_of(count, state.word()))?
     };
     // The group also knows the dead jobs whose records have gone.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
