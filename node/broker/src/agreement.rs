@@ -29,7 +29,7 @@ use self::rule::Voice;
 /// A member whose last answer is older than this counts as silent.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
 
-/// A summary with its checksum.
+/// The summary of a `cluster.yaml` file, and the summary's checksum.
 #[derive(Clone)]
 struct File(Arc<FileSummary>, u32);
 
@@ -43,7 +43,7 @@ impl File {
 /// The last answer of a member.
 struct Heard {
     at: Instant,
-    /// `None` if the member's version is too old to report its file.
+    /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
     file: Option<File>,
     /// Whether the member's file had a longer retention than this node's file when the answer arrived.
     kept_more: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Agreement {
     max_message_bytes: AtomicU64,
     /// Whether this node founded its cluster on the log of an earlier cluster, as after a restore.
     pub(crate) continues_log: bool,
-    /// The result of the last comparison.
+    /// The result of the last comparison of the members' `cluster.yaml` files.
     pub(crate) comparison: Mutex<Arc<Comparison>>,
 }
 
@@ -94,13 +94,14 @@ impl Agreement {
         Response::Configuration((known != Some(checksum)).then_some(summary))
     }
 
-    /// Returns the last summary of a member, with its checksum.
+    /// Returns the latest summary of `cluster.yaml` that `member` has reported, and the summary's checksum.
     pub(crate) fn last_of(&self, member: RaftId) -> Option<(Arc<FileSummary>, u32)> {
         let File(summary, checksum) = self.heard.lock().get(&member)?.file.clone()?;
         Some((summary, checksum))
     }
 
-    /// Notes the answer of a member: its summary with the checksum, or `None` if its version is too old to report its file.
+    /// Records a member's answer about its `cluster.yaml`. `file` is `(summary, checksum)`, or `None` if the member's
+    /// release is too old to report the file.
     pub(crate) fn note(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
         let (own, file) = (
             self.own().policy,

@@ -54,7 +54,8 @@ use crate::{
     rights::Rights,
 };
 
-/// A user's access to a node. No method leads back to the broker, the replica or the state:
+/// A user's access to a node. A session never exposes the broker, the replica or the state, so this code does not
+/// compile:
 ///
 /// ```compile_fail,E0616
 /// fn skip_the_check(session: &wiber_broker::Session) {
@@ -77,11 +78,11 @@ struct Memory {
     /// The result of the last check that this node has caught up with the leader. Forked sessions share the result, so
     /// that thousands of them do not each ask the leader.
     confirmation: Arc<Mutex<Option<access::Confirmation>>>,
-    /// Counts the unanswered changes of topics and groups: each such change holds a clone.
+    /// The reference count of this `Arc` tracks the unanswered changes of topics and groups: each change holds a clone.
     open_changes: Arc<()>,
     /// Set when the client names its connection.
     sender: OnceLock<Sender>,
-    /// What the client has said about its worker.
+    /// The details of the client's worker, as the client reported them.
     worker: Mutex<Option<Arc<WorkerInfo>>>,
 }
 
@@ -106,7 +107,7 @@ impl Broker {
 }
 
 impl Session {
-    /// Opens a session of the same user and address that keeps track of its own writes.
+    /// Opens another session for the same user and address. The new session tracks its writes separately from this one.
     #[must_use]
     pub fn fork(&self) -> Self {
         let memory = Arc::new(Memory {
@@ -177,12 +178,13 @@ impl Session {
     /// Returns whether some node of the cluster prevents the use of the log format `format`.
     pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
         let replica = self.broker.replica.get();
-        // Check again after a strong read, because this node may not have applied the switch yet.
+        // If the format seems unusable, check again after a strong read. The cluster may have switched to that format
+        // in an entry that this node has not applied yet.
         Ok(replica.is_some_and(|replica| !replica.can_use_format(format))
             && !self.strong_replica().await?.can_use_format(format))
     }
 
-    /// Returns why the cluster refuses a request that needs a newer log format.
+    /// Returns the error text for a request that needs the log format `format`, which the cluster does not use yet.
     pub fn format_refusal(&self, format: u32) -> String {
         let replica = self.broker.replica.get();
         replica

@@ -1,6 +1,6 @@
 //! A *delta* holds the changes to the large parts of the state during one index segment. Saving a segment therefore
 //! writes only what has changed, and adding up all deltas gives the state. A snapshot uses the same encoding, for the
-//! changes since the start of the log.
+//! changes since the start of the log. Below, `·` joins consecutive fields, `[x]` is optional, and `{ x }*` repeats.
 //!
 //! ```text
 //! delta = [5 · jobs] · [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
@@ -216,7 +216,7 @@ pub(super) struct Sum {
     readers: Vec<Reader>,
     /// For each reader, `(name of its next topic, index in readers)`. The smallest name comes first.
     next: BinaryHeap<Reverse<(String, usize)>>,
-    /// `merged_bytes` is the size of the encoded topics in `readers[0]`. `unread_bytes` is their size in all `readers`.
+    /// Sizes of encoded topics: `merged_bytes` counts only `readers[0]`, and `unread_bytes` counts all `readers`.
     merged_bytes: usize,
     unread_bytes: usize,
 }
@@ -231,8 +231,9 @@ impl Sum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
-        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Do so before adopting
-        // `delta.expired`. Otherwise, the merge could apply that retention to a topic that `delta` has exempted.
+        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Merge before storing
+        // `delta.expired`, the index up to which retention deletes. Otherwise, the merge could delete records of a
+        // topic that `delta` exempts from retention.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;
@@ -304,7 +305,7 @@ impl Sum {
         }))
     }
 
-    /// Returns all topics in the form of one delta.
+    /// Merges the topics of all deltas added so far, and returns them encoded as the `topics` of a single delta.
     fn take_topics(&mut self) -> Result<Bytes, DecodeError> {
         let mut topics = BytesMut::new();
         while let Some((name, topic)) = self.next_topic()? {

@@ -1,11 +1,13 @@
 //! The revoked connections, whose records `apply` refuses ([`wiber_protocol::revocation`]).
 //!
-//! A frozen node can submit a record at any later time, so a revocation must hold for ever. To bound the memory, the older
-//! names of a user are replaced by a log index. Every connection that this user opened before that index then counts as
-//! revoked. This covers the forgotten names, because a connection is opened before it is revoked. It also covers some
-//! connections that are still in use. Their clients are told that nothing was changed, and connect again.
+//! A frozen node can submit a record at any later time, so a revocation must hold for ever. To bound the memory, the
+//! state forgets the names of a user's older revoked connections, and stores one log index instead. Every connection
+//! that this user opened before that index then counts as revoked. This covers the forgotten names, because a
+//! connection is opened before it is revoked. It also covers some connections that are still in use. Their clients are
+//! told that nothing was changed, and connect again.
 //!
-//! Names are always forgotten for the user who has the most. So a user who revokes endlessly cannot disconnect other users.
+//! The state always forgets names of the user with the most revocations. So a user who revokes endlessly cannot
+//! disconnect other users.
 //!
 //! While a cluster turns TLS on, a client logs in at some nodes and not at others. So a user's revocation also applies to a
 //! connection of that name without a login, and the reverse. Connections without a login have all rights anyway.
@@ -31,15 +33,16 @@ pub struct Revocations {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OfUser {
-    /// The revocations up to this log entry are forgotten.
+    /// The names that were revoked up to this log index are forgotten. Instead, every connection that the user opened
+    /// before this index counts as revoked.
     forgotten_index: u64,
     /// Each revoked name, with the log entry that revoked it.
     names: BTreeMap<ConnectionName, u64>,
 }
 
 impl OfUser {
-    /// Forgets the older half of the names, or more. Forgetting many at once keeps the amortised cost of a revocation
-    /// constant.
+    /// Forgets at least the older half of the revoked connections' names. Forgetting many at once keeps the amortised
+    /// cost of a revocation constant.
     fn forget_older_half(&mut self) {
         let mut indexes: Vec<u64> = self.names.values().copied().collect();
         let middle = (indexes.len() - 1) / 2;

@@ -40,7 +40,7 @@ pub struct Schedules {
     /// The schedules by their keys.
     pub(crate) by_name: Journaled<Arc<str>, Scheduled>,
     by_topic: BTreeMap<String, OfTopic>,
-    /// The size that counts for [`MAX_SCHEDULES_BYTES`].
+    /// The total size of the schedules' declarations, which [`MAX_SCHEDULES_BYTES`] limits.
     declared_bytes: usize,
     /// An upper bound for the encoded size of all schedules, including their keys and remembered runs.
     pub(crate) bytes: usize,

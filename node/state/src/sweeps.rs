@@ -84,7 +84,7 @@ pub(super) enum Task {
     /// Deletes the messages that no consumer needs. The fields are `(next offset, again)`. If `again` is set, a second
     /// pass follows.
     Unwanted(u64, bool),
-    /// Removes the leader's schedule tasks whose messages were deleted from the start of the stream.
+    /// Removes the leader tasks for scheduled messages that were deleted from the start of the stream.
     Schedules,
     /// Deletes the delayed records and the consumers of the topic, and then the topic.
     Deletion,
@@ -111,8 +111,8 @@ impl Sweeps {
         self.deleting.contains(topic)
     }
 
-    /// Returns the number of deleted records that a request's outcome did not count, because sweeps deleted them later.
-    /// `log_index` is the request's entry. Returns `None` until those sweeps have finished.
+    /// Returns how many records the sweeps of the request at `log_index` have deleted. The request's own outcome does
+    /// not count these records. Returns `None` until the sweeps have finished.
     pub(super) fn uncounted(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended

@@ -107,7 +107,8 @@ impl LocalMembers {
         !self.posted.lock().is_empty()
     }
 
-    /// Drops the queued changes for which `is_kept` returns false. The affected records time out instead.
+    /// Drops the queued changes for which `is_kept` returns false. The records of a dropped change stay pending until
+    /// their acknowledgement timeout.
     pub(crate) fn retain(&self, is_kept: impl Fn(&Key, &WorkAction) -> bool) {
         let mut posted = self.posted.lock();
         let before = posted.len();

@@ -27,8 +27,8 @@ pub(crate) struct Row {
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
     pub rows: Vec<Row>,
-    /// The `line` of each of the `rows`, largest lag first. If `has_all_groups` is set, the list also covers the groups
-    /// without a filter.
+    /// The statistics (`Row::line`) of the consumers in `rows`, sorted with the largest lag first. If `has_all_groups`
+    /// is set, the list also covers the groups without a filter.
     pub most_lagging: Vec<GroupLine>,
     pub has_all_groups: bool,
 }

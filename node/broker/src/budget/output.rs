@@ -32,8 +32,9 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
 /// messages, so that they never queue behind a crowd of large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// The memory that unsent output must leave free for reads. If less is left, a waiting read disconnects stalled
-/// clients. Otherwise the read only waits for other reads to release their reservations.
+/// The part of the budget that unsent output must leave free for reads. If the output leaves less, a read that waits
+/// for memory disconnects stalled clients. If it leaves enough, the read just waits for other reads to release their
+/// reservations.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -43,7 +44,7 @@ pub trait Holder: Send + Sync {
     /// Returns `(bytes of waiting output, when the client last read)`. Returns `None` if nothing waits.
     fn waiting(&self) -> Option<(usize, Instant)>;
 
-    /// Ends the connection. Its output stops counting at once.
+    /// Ends the connection. Its waiting output is released from the budget at once.
     fn disconnect(&self, counters: &Counters);
 }
 
@@ -51,8 +52,8 @@ pub trait Holder: Send + Sync {
 pub struct OutputBudget {
     /// The node's counters. [`Counters::output_bytes`] holds the total size of the waiting output.
     pub counters: Arc<Counters>,
-    /// The memory reserved by the page reads in progress. Most reserved memory is never used, so it only delays other
-    /// reads and disconnects no client.
+    /// The memory reserved by the page reads in progress. Most reserved memory is never used, so reservations can delay
+    /// other reads, but never cause a client to be disconnected.
     reserved: AtomicUsize,
     /// The number of bytes that each read reserves.
     read_bytes: AtomicUsize,
@@ -80,8 +81,8 @@ impl OutputBudget {
         }
     }
 
-    /// Raises the reservation of each read, so that it fits a message of `bytes` and the formatted line. The
-    /// reservation never shrinks, because large messages remain in the log.
+    /// Raises the memory that each read reserves, so that a message of size `bytes` and its formatted copy both fit.
+    /// The reservation never shrinks, because large messages remain in the log.
     pub fn expect_messages(&self, bytes: usize) {
         self.read_bytes.fetch_max(2 * bytes, Relaxed);
     }
@@ -122,8 +123,8 @@ impl OutputBudget {
         holders.push(holder);
     }
 
-    /// Disconnects clients until the total is within the limit: first those that have stopped reading, and among equals
-    /// the one with the most waiting output.
+    /// Disconnects clients until the total output is within the limit. Clients that have stopped reading go first.
+    /// Apart from that, the client with the most waiting output goes first.
     pub fn enforce(&self) {
         while self.bytes() > MAX_BYTES {
             let now = Instant::now();

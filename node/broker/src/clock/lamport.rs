@@ -41,7 +41,7 @@ pub(super) const MAX_LEAP: u64 = 1 << 40;
 const MAX_FOLLOWED: u64 = 1 << 62;
 /// The pause before a failed write of the ceiling is tried again.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a caller blocks its thread for the next ceiling.
+/// The longest time that a caller blocks its thread while it waits for the next ceiling to be written.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// The logical clock of one node. Its values rise and never repeat, unless it [fails](Self::failed) or [is late](Self::is_late).

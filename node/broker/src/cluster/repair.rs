@@ -33,7 +33,7 @@ use crate::{
 /// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// A node that has led with a damaged log for this time hands leadership over.
+/// A leader hands over its leadership once it has led with a damaged log for this long.
 const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// What `/status` shows about damage, repairs and scrubbing.
@@ -66,7 +66,7 @@ impl Repairs {
         self.status.lock().damage = None;
     }
 
-    /// Reports that `gap` was filled with the entries of `source`.
+    /// Reports that `gap` was repaired with entries from the node `source`.
     fn repaired(&self, gap: &Gap, source: &str) {
         self.count(
             &format!("{} in {}", describe(&gap.entries()), gap.file().display()),
@@ -92,7 +92,7 @@ fn describe(entries: &Range<u64>) -> String {
     }
 }
 
-/// Why a gap is not filled.
+/// Why a range of damaged log entries could not be repaired.
 struct Unrepaired {
     reason: String,
     /// Whether this leader's damage blocks all commits, although the other nodes could elect a leader without it.
@@ -120,7 +120,7 @@ pub(crate) async fn run(
     log.on_damage(Box::new(move || finding.notify_one()));
     while !mutant::is_broken(Mutant::DamageNotRepaired) {
         let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_PAUSE, None, false);
-        // Whether the last round has tried a handover.
+        // Whether the previous iteration of the loop tried to hand over the leadership.
         let mut has_tried = false;
         while let Some(damage) = log.damage() {
             let Err(Unrepaired {
@@ -156,7 +156,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Fills the first gap of each damaged segment. Fails with the reason if it fills none of them.
+/// Repairs the first *gap* (range of unreadable entries) in each damaged segment. Fails if no gap could be repaired.
 async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> {
     let log = replica.log.log().clone();
     let gaps = runtime::blocking(move || log.find_gaps()).await.flatten();
@@ -166,8 +166,8 @@ async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> 
         failures.extend(fill(replica, repairs, gap).await.err());
     }
     if gaps.is_empty() {
-        // Pause, because reads can keep failing although the scan finds no damage, for example without free file
-        // descriptors.
+        // Pause to avoid a busy loop. Reads can keep failing although the scan finds no damage, for example if the
+        // process has run out of file descriptors.
         sleep(FIRST_PAUSE).await;
     }
     let has_failed = failures.len() == gaps.len();
@@ -209,8 +209,9 @@ async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unr
     }
 }
 
-/// Returns whether this leader's `gap` blocks all commits, although the other voters could elect a leader without it.
-/// `silent` names the members that did not answer. All others have answered that they lack the entries.
+/// Returns whether this leader blocks all commits because it cannot read the entries in `gap`, while the other voters
+/// could elect another leader. `silent` names the members that did not answer. All other members have answered that
+/// they lack the entries.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

@@ -1,4 +1,4 @@
-//! A pull: takes records of a group without a membership, and waits if there are none.
+//! Implements pulls. A pull takes records from a group without joining the group, and waits if there are none.
 //!
 //! A waiting pull writes nothing to the log. It commits a request only when this node's state shows records to deliver.
 
@@ -19,8 +19,8 @@ use wiber_state::{Key, Wanted};
 use super::{Job, jobs::JobReader, prospect::Prospect};
 use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, replica::Replica};
 
-/// Maximum number of a group's waiting pulls that watch its state. The others queue, so that one new record does not make all
-/// of them commit.
+/// At most this many waiting pulls of a group watch for new records at the same time. The other pulls wait for their
+/// turn, so that one new record does not make every pull commit a request.
 const WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
@@ -69,15 +69,15 @@ impl Pulled {
         }
     }
 
-    /// Takes the records in order to send them.
+    /// Returns the jobs for the caller to send. After this call, they no longer go back to the group on drop.
     pub fn into_jobs(mut self) -> Vec<Job> {
         self.may_hold = false;
         std::mem::take(&mut self.jobs)
     }
 
     /// Waits until this node has applied the committed pull, and reads its records. Returns whether any record was
-    /// read. Fails if all records are unreadable. The exception is a single-node cluster whose log format can defer
-    /// such records.
+    /// read. Fails if all records are unreadable, except in a single-node cluster: there, unreadable records are
+    /// deferred instead, if the log format supports that.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {

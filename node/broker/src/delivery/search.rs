@@ -16,7 +16,8 @@ use crate::{
     applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
 };
 
-/// A request begins no further step after this time, so that the later commands of its connection wait only briefly.
+/// A search request starts no further step once it has run for this long. This keeps the later commands on the same
+/// connection from waiting long.
 const REQUEST_TIME: Duration = Duration::from_millis(400);
 /// One step reads at most `STEP_JOBS` jobs, and stops early once it reaches `STEP_BYTES`.
 const STEP_JOBS: usize = 512;

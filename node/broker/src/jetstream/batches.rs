@@ -26,8 +26,9 @@ const MAX_TOTAL_BYTES: usize = 128 << 20;
 pub(crate) struct Batches {
     /// The uncommitted batches, by connection id and then by `(stream, batch id)`.
     open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
-    /// For each connection, the last batch that was dropped at a limit, and the error. The message that hit the limit often
-    /// asks for no answer, so the error is kept for the answer to the commit.
+    /// For each connection, the last batch that was dropped because it exceeded a limit, and the error. The message
+    /// that exceeded the limit often asks for no reply, so the error is kept until the client tries to commit the
+    /// batch.
     dropped: BTreeMap<u64, (Arc<str>, String, ApiError)>,
     bytes: usize,
     last_owner: u64,

@@ -16,8 +16,8 @@ pub fn time_text(us: Option<i64>) -> String {
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch, rounded up if the client sent nanoseconds. So a record's timestamp is below
-    /// `us` exactly if it is before the client's unrounded time.
+    /// Microseconds since the Unix epoch, rounded up if the client sent nanoseconds. Because of the rounding up,
+    /// `timestamp < us` gives the same result as a comparison with the client's exact time.
     pub us: i64,
     text: String,
 }

@@ -1,4 +1,5 @@
-//! Subject transforms: `orders.*.>` to `shard.{{partition(4,1)}}.{{wildcard(1)}}.>`. Does no I/O.
+//! Implements the subject transforms of NATS, which rewrite a subject by a template. For example, a transform maps
+//! `orders.*.>` to `shard.{{partition(4,1)}}.{{wildcard(1)}}.>`. This module does no I/O.
 
 use crate::platform::runtime;
 use rand::RngExt as _;
@@ -6,7 +7,8 @@ use wiber_protocol::pattern::Pattern;
 
 use super::config::pattern;
 
-/// Maximum number of parts of a destination. Each can repeat a part of the subject.
+/// Maximum number of dot-separated parts in a destination. This bounds the length of the transformed subject, because
+/// each part can copy a part of the incoming subject.
 const MAX_PARTS: usize = 32;
 
 pub(crate) struct Transform {

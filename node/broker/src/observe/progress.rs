@@ -1,8 +1,8 @@
 //! Judges the health of a group by its progress. Counts of jobs alone do not tell a busy group from a stuck one.
 //!
 //! The node samples its groups in rounds. `Facts` is one sample. `Pace` keeps what the earlier rounds have shown: the rates
-//! of done and failed jobs, and since when the group stalls or fails. Both together give the group's harms, such as a hung
-//! job or a missing worker.
+//! of done and failed jobs, and since when the group stalls or fails. From `Facts` and `Pace`, the node derives the
+//! group's *harms*: problems such as a hung job or a missing worker.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -22,15 +22,16 @@ use wiber_state::{Attempts, Signs};
 /// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
 /// of the workers' database.
 const PATIENCE_MS: u64 = 30_000;
-/// A job may wait or run for this long before its group counts as behind or hung.
+/// The minimum time that a job must wait before its group counts as behind, or run before the job counts as hung.
 const LONG_MS: u64 = 60_000;
-/// Replaces `LONG_MS` for a running job while no job waits and the usual run time is still unknown.
+/// How long a job may run before it counts as hung, if no other job waits and the usual run time is still unknown. In
+/// that case, this limit replaces `LONG_MS`.
 const FIRST_RUN_MS: u64 = 300_000;
-/// In a group with slow jobs, the limit for waiting or running is this multiple of the usual run time, if that exceeds
-/// `LONG_MS`.
+/// Raises the time limit for groups with slow jobs: a job may wait or run for `HUNG_FACTOR` × the usual run time, or
+/// for `LONG_MS` if that is longer.
 const HUNG_FACTOR: u64 = 5;
-/// The minimum number of failures in a row for a group to count as failing. Also the minimum number of failures for a
-/// single job to count as poison.
+/// Two thresholds share this value. A group needs at least this many failures in a row to count as failing. A single
+/// job needs at least this many failures to count as a poison job.
 const MANY_FAILURES: u64 = 3;
 /// If this many jobs are retrying and none has succeeded recently, consecutive failures are blamed on the whole group
 /// rather than on single jobs.
@@ -45,8 +46,8 @@ const RECOVERED: u64 = 20;
 /// failures are rare, the wait is `CALM_GAPS` times the usual gap between failures.
 const CALM_MS: u64 = 3_000;
 const CALM_GAPS: u64 = 4;
-/// The time constants of the decaying sums, in seconds. `SHORT_S` is for the current rates, and `LONG_S` for the share
-/// of failures.
+/// The time constants of the exponentially decaying counts of attempts, in seconds. `SHORT_S` is used for the current
+/// rates, and `LONG_S` for the share of failed attempts.
 const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
 
@@ -70,19 +71,19 @@ pub(crate) struct Facts {
     pub is_out: bool,
     /// Whether the group has a worker. `None` for a NATS consumer, because each node knows only its own NATS clients.
     pub has_worker: Option<bool>,
-    /// See [`Progress::lacks_worker_for_steps`].
+    /// Whether jobs with steps wait because no worker supports steps. See [`Progress::lacks_worker_for_steps`].
     pub lacks_worker_for_steps: bool,
     /// Whether a NATS consumer has reached its `max_ack_pending`.
     pub is_full: bool,
     pub held_by: Option<LaneWait>,
     pub next_attempt_in_ms: Option<u64>,
     pub dismissed: Vec<Harm>,
-    /// The lost jobs that nobody has dismissed.
+    /// The number of lost jobs whose warning no user has dismissed yet.
     pub undismissed_lost: u64,
     /// The offset of the oldest open job.
     pub oldest: u64,
-    /// The age of the oldest open job, and how long the job of [`Signs::newest_start`] has waited. Each is `None` unless this
-    /// round has read the job's record.
+    /// `oldest_ms` is the age of the oldest open job. `waited_ms` is how long the most recently started job
+    /// ([`Signs::newest_start`]) had waited. Each is `None` unless this round has read that job's record.
     pub oldest_ms: Option<u64>,
     pub waited_ms: Option<u64>,
 }
@@ -92,7 +93,8 @@ pub(crate) struct Facts {
 struct Recent {
     seconds: f64,
     done: f64,
-    /// The decaying count of successful attempts, after which the job was done or sleeping.
+    /// The number of successful attempts, with older attempts weighted less. An attempt is successful if it leaves the
+    /// job done or sleeping.
     good: f64,
     failed: f64,
     first_failed: f64,
@@ -124,20 +126,20 @@ impl Recent {
     }
 }
 
-/// What the rounds so far have shown of a group.
+/// A group's rates and timers, accumulated over all sampling rounds so far.
 #[derive(Clone, Copy)]
 pub(crate) struct Pace {
     at: Instant,
     attempts: Attempts,
     short: Recent,
     long: Recent,
-    /// The same sums as `long`, but reset when the group has recovered.
+    /// Counts recent attempts like `long`, but is reset when the group has recovered.
     judged: Recent,
     /// Measures how often jobs fail for the first time:
     /// `(time of the last round with a first failure, moving average of the milliseconds between such rounds)`.
     new_failures: Option<(Instant, u64)>,
-    /// `stalled_since`: since when jobs have been open and none has succeeded. `waiting_since`: since when jobs have
-    /// been waiting. `idle_since`: since when jobs could have started and none has.
+    /// The start times of three periods. Since `stalled_since`, jobs have been open but none has succeeded. Since
+    /// `waiting_since`, jobs have been waiting. Since `idle_since`, jobs could have started but none has.
     stalled_since: Instant,
     waiting_since: Instant,
     idle_since: Instant,
@@ -148,7 +150,7 @@ pub(crate) struct Pace {
     good_in_a_row: u64,
     /// `(number of the oldest running delivery, time at which it was first seen)`.
     running: Option<(u64, Instant)>,
-    /// [`Facts::fraction`], and when it last changed.
+    /// `(progress that the longest-running job has reported, time of its last change)`. See [`Facts::fraction`].
     fraction: (Option<u64>, Instant),
     /// The usual run time of an attempt. It rises at once to a round's mean run time, but falls by at most 1/64 per
     /// round.
@@ -304,8 +306,8 @@ impl Pace {
                 earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms(last, now)) / 4),
             ));
         }
-        // Dead jobs can also keep a streak of failures going. If every job dies at its first attempt, no failed job is
-        // ever open.
+        // Decide whether the streak of failures continues. Dead jobs count too, because a group whose jobs all die at
+        // their first attempt never has an open job that has failed.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.calm_ms(), now)
             || (facts.counts.dead > 0 && (facts.counts.running > 0 || self.has_failed_within(LONG_MS, now)));

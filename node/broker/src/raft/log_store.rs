@@ -74,9 +74,9 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// The log index from which chunks count as temporary disk use. From here on, the originals of a chunk's records
-    /// are in this node's log, and a later cut frees them. An earlier chunk copies records from before the snapshot, so
-    /// this node has no originals to free.
+    /// Chunks from this log index on count as temporary disk use: this node's log also holds the records that they
+    /// copy, and a later cut frees those originals. Earlier chunks copy records from before the snapshot, which this
+    /// node does not store, so no cut will free their originals.
     own_copies_from: RwLock<u64>,
 }
 
@@ -176,8 +176,8 @@ impl LogStore {
         *committed = applied.map(convert::log_id).max(*committed);
     }
 
-    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the index of the log entry that ordered the
-    /// last cut in that state.
+    /// Sets `own_copies_from` to `cut_entry`, after the state was restored. `cut_entry` is the index of the latest
+    /// entry that the restored state knows to have cut the log.
     pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
@@ -223,7 +223,8 @@ impl LogStore {
         runtime::blocking(move || log.read(from, to, max_bytes)).await?
     }
 
-    /// Reads the entries `from..to`, and stops after [`APPLY_BYTES`]. Waits until the entries are intact.
+    /// Reads the entries `from..to`, and stops after [`APPLY_BYTES`]. If the entries are damaged, waits for their
+    /// repair.
     pub(super) async fn read(&self, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
         loop {
             if let Some(entries) = self.try_read(from, to, APPLY_BYTES).await? {
@@ -265,8 +266,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the last entry of each term. The engine's default method does the same, although its documentation says
-    /// otherwise. But the default method reads old entries, which may be damaged.
+    /// Returns the log id of the last entry of each term in `range`. Overrides the engine's default method, which reads
+    /// old entries that may be damaged. The default method returns the same ids, although its documentation says
+    /// otherwise.
     async fn get_key_log_ids(
         &mut self,
         range: std::ops::RangeInclusive<LogId>,
@@ -286,15 +288,16 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        // The leader may send several appends before it learns that a follower's disk is full. Together they must fit into
-        // the follower's reserve.
+        // Limit each append to an eighth of the disk reserve. The leader may send several appends before it learns that
+        // a follower's disk is full, and all of them must fit into the follower's reserve.
         let max_bytes = APPEND_BYTES.min(usize::try_from(self.log.reserve_bytes() / 8).unwrap_or(usize::MAX));
         // If the entries are damaged, return none. The engine then sends a heartbeat and asks again.
         Ok(self.try_read(start, end, max_bytes).await?.unwrap_or_default())
     }
 
-    /// Returns placeholders for the entries to apply: log ids without content. The engine collects the whole stream and
-    /// reads ahead, with no limit in bytes. So [`super::StateMachine`] reads the entries itself.
+    /// Returns placeholders for the entries to apply: log ids without content. Real entries could use unbounded memory,
+    /// because the engine collects the whole stream and reads ahead. [`super::StateMachine`] reads their content
+    /// itself.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -406,7 +409,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let last =
             last_log_id.map(|log_id| log_id.index() + u64::from(mutant::is_broken(Mutant::TruncateOffByOne)));
         // Refuse to truncate committed entries. The engine asks for that only if another node has committed different
-        // entries, and this node may have the only copy of its own.
+        // entries. This node's committed entries may then exist nowhere else.
         if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
             return Err(io::Error::other(format!(
                 "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \
@@ -469,7 +472,8 @@ pub(super) fn encode_vote(vote: &Vote) -> Bytes {
     out.freeze()
 }
 
-/// See [`wiber_storage::LogOptions::term_of_vote`].
+/// Returns the term of an encoded vote, or `u64::MAX` if the vote cannot be decoded. See
+/// [`wiber_storage::LogOptions::term_of_vote`].
 pub(crate) fn term_of_vote(bytes: &[u8]) -> u64 {
     decode_vote(Bytes::copy_from_slice(bytes)).map_or(u64::MAX, |vote| convert::from_vote(&vote).term)
 }

@@ -1,4 +1,4 @@
-//! Follows a topic or a pattern: a position that waits for new records, and reads them page by page.
+//! Follows a topic or a pattern with a cursor, which waits for new records and reads them page by page.
 
 mod keys;
 mod pattern;
@@ -78,7 +78,8 @@ impl Cursor {
         }
     }
 
-    /// Returns the number of unread records. For a pattern or for keys, it may be an estimate.
+    /// Returns the number of unread records. The number may be an estimate if the cursor follows a pattern or selected
+    /// keys.
     pub fn behind(&self) -> u64 {
         match &self.of {
             Followed::Topic(cursor) => cursor.behind(&self.replica),
@@ -102,8 +103,8 @@ impl Cursor {
         }
     }
 
-    /// Returns the next lines and moves past them. Returns `None` at the end. A cursor that starts with a table also
-    /// returns `None` once when the table ends.
+    /// Returns the next lines and moves past them. Returns `None` at the end. A cursor may begin with the topic's table
+    /// (the newest record of each key). Such a cursor also returns `None` one time, to mark the end of the table.
     pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
             Followed::Topic(cursor) => cursor.page(&self.replica, renderer).await,
@@ -115,7 +116,7 @@ impl Cursor {
 /// A page: output lines that are sent to the client together.
 #[derive(Clone, Default)]
 pub struct Page {
-    /// Subscribers at the same position share the lines.
+    /// The formatted lines. Subscribers at the same position share this buffer.
     pub lines: Arc<Vec<u8>>,
     pub count: usize,
     pub last: LogId,

@@ -26,7 +26,8 @@ impl Replica {
     }
 
     /// Turns [`PublishOutcome::Sweeping`] into [`PublishOutcome::TopicChanged`] once the sweep has ended. Returns other
-    /// outcomes unchanged. A stuck sweep also stays `Sweeping`, and ends when the cluster commits again.
+    /// outcomes unchanged. If the sweep makes no progress, gives up and returns `Sweeping`. That sweep continues when
+    /// the cluster commits again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;

@@ -6,7 +6,7 @@ use wiber_protocol::{ids::RaftId, membership::Member};
 
 use crate::{clock::Elapsed, replica::Replica, rpc::link::Presence};
 
-/// A node reports that it knows no leader when the leader has been silent for this many of the longest election timeouts.
+/// A node reports the leader as unknown after a silence of `UNKNOWN_AFTER_TIMEOUTS` × the maximum election timeout.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
 /// The number of heartbeats that must be missing before a node may suspect that the leader has failed.
 const SUSPICIOUS_HEARTBEATS: u32 = 3;

@@ -23,7 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use wiber_protocol::{ids::RaftId, membership::Member};
 
-/// Maximum number of remembered announcements, of members and of other nodes.
+/// Maximum number of addresses in `announced` (members), and separately in `waiting` (other nodes).
 const MAX_ANNOUNCED: usize = 64;
 
 /// The addresses of the other nodes, by name.
@@ -57,8 +57,8 @@ impl Addresses {
         self.configured.keys()
     }
 
-    /// Returns the addresses at which `member` may be, the most likely one first. `member` has the address from the
-    /// membership or from another node.
+    /// Returns the addresses to try for `member`, the most likely one first. The address inside `member` itself is the
+    /// one that the membership or another node gave.
     pub(crate) fn of(&self, member: &Member) -> Vec<Member> {
         let configured = self.configured.get(&member.name);
         let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
@@ -95,7 +95,8 @@ impl Addresses {
         announced.insert(member.name.clone(), member);
     }
 
-    /// Like [`Self::announce`], and forgets the older address that [`Self::note`] may have for the node.
+    /// Stores a member's address, like [`Self::announce`]. Also forgets any address that [`Self::note`] stored before
+    /// the node was known to be a member.
     pub(crate) fn announce_as(&self, id: RaftId, member: Member) {
         self.waiting.lock().remove(&id);
         self.announce(member);
@@ -117,7 +118,7 @@ impl Addresses {
         self.tries_noted.store(true, Ordering::Relaxed);
     }
 
-    /// Starts to use the addresses in `waiting` of the nodes that have become members.
+    /// For each node in `waiting` that has become a member, starts to use the address that the node announced.
     pub(crate) fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
         self.tries_noted.store(false, Ordering::Relaxed);
         let joined = {

@@ -96,8 +96,8 @@ impl SharedIdentity {
         !self.0.awaited.read().is_empty()
     }
 
-    /// Notes that the node `name` has joined. If it is removed later, it does not join again by itself. Blocks until the
-    /// change is on disk.
+    /// Removes the node `name`, which has joined, from the list of awaited members. So the node cannot rejoin
+    /// automatically if it is removed from the cluster later. Blocks until the change is on disk.
     pub(crate) fn note_joined(&self, name: &str) -> Result<(), IdentityError> {
         let mut stored = self.0.stored.lock();
         let mut next = stored.clone();

@@ -13,8 +13,8 @@ use super::Session;
 use crate::{budget::output::Account, delivery::letter, refusal::GroupRefusal};
 
 impl Session {
-    /// Claims the next job of `queue` that has died without an answer. Every worker polls this, so an empty result costs
-    /// neither a commit nor a strong read.
+    /// Claims the next job of `queue` that has died without an answer. Every worker polls this method, so it must be
+    /// cheap: if there is no such job, it needs neither a commit nor a strong read.
     pub async fn claim_crash(
         &self,
         queue: &str,

@@ -36,7 +36,7 @@ enum Side {
 }
 
 impl Membership {
-    /// Asks for no further records. Returns `false` if the log's format does not allow that.
+    /// Stops assigning new records to this member. Returns `false` if the log format is too old for that.
     pub fn drain(&self) -> bool {
         let Side::Member(membership) = &self.0 else {
             return false;
@@ -182,7 +182,7 @@ impl Session {
         result
     }
 
-    /// Returns which of a worker's answers has taken effect for `receipt`, after a strong read.
+    /// Returns which answer to the delivery `receipt` has taken effect. This is a strong read.
     pub async fn last_answer(&self, key: &Key, receipt: &str) -> Result<LastAnswer, AccessError> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.strong_replica().await?;
@@ -282,8 +282,8 @@ impl Session {
         self.broker.requests(self.sender()).of_worker(&self.memory.worker)
     }
 
-    /// Checks the user's right for a request to a group, and returns the replica. A request `needs_manage` if it can make the
-    /// group skip, repeat or reorder records.
+    /// Checks the user's right for a request to a group, and returns the replica. Set `needs_manage`, which demands the
+    /// right `manage`, if the request can make the group skip, repeat or reorder records.
     pub(super) async fn replica_for(
         &self,
         key: &Key,

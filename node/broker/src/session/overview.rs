@@ -21,7 +21,7 @@ use crate::{
 
 /// How long a request waits for a majority to confirm that this node is up to date.
 const CONFIRMATION: Duration = Duration::from_millis(500);
-/// About this many consumers and holders are visited under one lock of the state.
+/// A listing visits about this many consumers and holders before it releases the state's lock.
 const STEP: usize = 512;
 /// No more queues are added to a page of figures once it holds this many job names.
 const PAGE_NAMES: usize = 32;
@@ -30,8 +30,8 @@ const PAGE_NAMES: usize = 32;
 type Seats = Vec<(Key, u64, u64)>;
 
 impl Session {
-    /// Lists the workers of the queues that the user may see. Running jobs are included only for queues that the user
-    /// may also read.
+    /// Lists the workers of the queues that are visible to the user. A worker's running jobs are listed only if the
+    /// user also has the right to read that queue's records.
     pub async fn workers(
         &self,
         queue: Option<&str>,
@@ -41,8 +41,8 @@ impl Session {
         let (replica, is_stale) = self.newest_replica().await?;
         let _room = account.room_for_answer(0).await;
         let (mut seats, left_out) = self.seats(&replica, queue, name).await;
-        // The holders share a budget of `MAX_LISTED_RUNNING` listed jobs. Those with few jobs go first, so that the
-        // others can use what is left over.
+        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, divided among the holders. Visit the holders
+        // with few jobs first, so that their unused share goes to the busier holders.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {

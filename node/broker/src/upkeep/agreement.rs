@@ -23,7 +23,7 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// How often the other members are asked.
+/// How often this node asks the other members for their `cluster.yaml`.
 const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
@@ -36,7 +36,7 @@ const NEW_MS: u64 = 86_400_000;
 /// The first log format that has [`Upkeep::Policy`].
 const POLICY_FORMAT: u32 = 4;
 
-/// Compares the files once per period, and logs what differs. Runs forever.
+/// Periodically compares the members' `cluster.yaml` files, and logs the differences. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut seen, mut periods, mut logged) = (Vec::new(), 0, Vec::new());
     replica.apply_files();
@@ -44,8 +44,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let has_members = replica.raft.state(|state| state.voters().count() > 0);
         let comparison = replica.compare_files().await;
         if replica.started.elapsed() < PERIOD && !(has_members && replica.not_compared().is_empty()) {
-            // The first requests were made before the connections were open. Retry soon, because the status shows no
-            // retention until the members have answered.
+            // Just after the node's start, requests for the members' files fail because the connections are not open
+            // yet. Retry soon, because the status shows no retention until the members have answered.
             tokio::time::sleep(PERIOD / 20).await;
             continue;
         }
@@ -78,7 +78,7 @@ impl Replica {
         &self.log_format.local.agreement
     }
 
-    /// Asks all other members now, and returns how the files differ.
+    /// Asks all other members for their `cluster.yaml` now, and returns how the files differ.
     pub(crate) async fn compare_files(&self) -> Arc<Comparison> {
         let members = self.raft.state(|state| state.membership()).members;
         let others = members.iter().filter(|(id, _)| **id != self.own);
@@ -135,7 +135,8 @@ impl Replica {
         let voice = |id| voices.get(id).cloned().unwrap_or(Voice::Silent);
         let sets = membership.voter_sets.iter();
         let mut sets: Vec<Vec<Voice>> = sets.map(|set| set.iter().map(voice).collect()).collect();
-        // After a restore, the first node is the only voter. Its file must not decide for the nodes that are about to join.
+        // After a restore, the first node is the only voter. Its `cluster.yaml` alone must not decide the retention and
+        // limits, because other nodes are about to join.
         let identity = &self.log_format.local.identity;
         if identity.awaits_any()
             && self.agreement().continues_log
@@ -226,7 +227,8 @@ impl Replica {
         }
     }
 
-    /// Returns a warning if the known files ask for a shorter retention, but this leader still waits for confirmation.
+    /// Returns a warning if the known `cluster.yaml` files ask for a shorter retention, but this leader has not applied
+    /// it because too few voters have confirmed it.
     fn retention_warning(&self) -> Option<String> {
         // Do not warn right after the start or without a majority, because the other members could not answer yet.
         let is_settled = self.started.elapsed() > PERIOD * QUIET_PERIODS
@@ -255,7 +257,7 @@ impl Replica {
         ))
     }
 
-    /// Returns the members whose files are unknown.
+    /// Returns the members whose `cluster.yaml` this node does not know.
     fn not_compared(&self) -> Vec<String> {
         let membership = self.raft.state(|state| state.membership());
         let voices = self.agreement().voices(&membership, self.own);
@@ -276,7 +278,7 @@ impl Replica {
         !self.agreement().continues_log && age_ms < NEW_MS
     }
 
-    /// Returns the key `configuration` of the status, and the warnings about the files.
+    /// Returns the `configuration` section of `/status`, and the warnings about the members' `cluster.yaml` files.
     pub(crate) fn configuration_status(&self) -> (ConfigurationStatus, Vec<String>) {
         let wrong_id = self.wrong_cluster_id();
         let (policy, comparison) = (self.agreed().policy, self.agreement().comparison.lock().clone());

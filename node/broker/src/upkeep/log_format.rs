@@ -1,4 +1,5 @@
-//! Gives a new log the newest format, and keeps the agreed settings in the log.
+//! Switches a new cluster's log to the newest format. Also keeps the settings in the log equal to those that the
+//! members' `cluster.yaml` files agree on.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,14 +11,14 @@ use crate::{
 /// How often the limits are checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// For this long after the start, a new log is checked more often, so that it switches to the newest format almost at
-/// once.
+/// For this long after the node's start, the format of a new log is checked every `FOUNDING_PERIOD`. So a new cluster
+/// switches to the newest format almost at once.
 const FOUNDING: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
-/// Commits the agreed settings whenever this node leads and the log's settings differ. Logs each limit that is nearly
-/// reached. Runs forever.
+/// Commits the settings that the members' `cluster.yaml` files agree on, whenever this node leads and the log has other
+/// settings. Also logs a warning for each cluster limit that is nearly reached. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();

@@ -1,4 +1,4 @@
-//! Deletes the start of this node's log, once the leader has cut it.
+//! Deletes the start of this node's log, once the leader has committed a cut.
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -18,7 +18,8 @@ use crate::{
 };
 
 impl State {
-    /// Applies a change. The result of a request for messages is added to `deliveries`.
+    /// Applies a change to a stream or to one of its consumers. If `op` is a consumer's request for messages, adds the
+    /// resulting delivery to `deliveries`.
     pub(super) fn change_stream(
         &mut self,
         log_index: u64,

@@ -45,13 +45,14 @@ impl Era {
         }
     }
 
-    /// Whether a consumer counts its jobs by state. The same format adds lanes, and ends a group's pending jobs when
-    /// their records are deleted.
+    /// Whether a consumer counts its jobs by state. Also stands for two other changes of log format 4, which adds lanes
+    /// and ends a group's pending jobs when their records are deleted.
     pub(crate) fn counts_jobs(self) -> bool {
         self >= Self::Format4
     }
 
-    /// Whether the error texts of workers share a size limit, and a truncated text keeps its end instead of its start.
+    /// Whether the workers' error texts have a limit on their total size. If so, a text that is truncated also keeps
+    /// its end instead of its start.
     pub(crate) fn limits_errors(self) -> bool {
         self >= Self::Format4
     }
@@ -61,8 +62,8 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether a new consumer ignores the dead letters of a deleted consumer with the same name, and a redrive ignores the
-    /// dead letters of a deleted topic.
+    /// Whether dead letters are ignored once their source is deleted. A new consumer then ignores the dead letters of a
+    /// deleted consumer with the same name. A redrive ignores the dead letters of a deleted topic.
     pub(crate) fn knows_own_letters(self) -> bool {
         self >= Self::Format4
     }
@@ -77,8 +78,8 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether an isolated job that has lost its holder stops running at its deadline. Before log format 5, the job
-    /// could count against `max_running` for ever if another isolated job was due earlier.
+    /// Whether an isolated job that has lost its holder stops counting as running at its deadline. Before log format 5,
+    /// the job could count against `max_running` for ever if another isolated job was due earlier.
     pub(crate) fn watches_orphans(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -94,14 +95,15 @@ impl Era {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether the settings of the lane `a` also apply at once to a leftover lane `a.b`. Such a lane remains when the
-    /// setting `lanes` is lowered. Before log format 5, `a.b` got the settings only when a node restarted.
+    /// Whether a change to the settings of lane `a` applies at once to a leftover lane `a.b`. A lane is left over when
+    /// the setting `lanes` is lowered, so that lane names have fewer parts. Before log format 5, `a.b` got the new
+    /// settings only when a node restarted.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, a consumer
-    /// with limits but without the setting `lanes` waited for the topic's next change.
+    /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, some
+    /// consumers waited for the topic's next change instead: those that had limits but no `lanes` setting.
     pub(crate) fn sorts_after_review(self) -> bool {
         self >= Self::Format5
     }

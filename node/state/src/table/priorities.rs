@@ -45,7 +45,7 @@ impl ByPriority {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PriorityIndex {
-    /// The rows of the whole topic, listed under the empty name.
+    /// The index for the whole topic. `ByPriority` groups rows by name, so all rows are listed under the name `""`.
     all: ByPriority,
     keys: ByPriority,
 }
@@ -67,7 +67,7 @@ impl PriorityIndex {
 }
 
 impl Table {
-    /// Returns whether a row has a priority other than 0.
+    /// Returns whether any row has a priority other than 0.
     pub(crate) fn has_priorities(&self) -> bool {
         (self.priorities.iter().flat_map(|index| &index.all.0)).any(|named| !named.is_empty())
     }

@@ -25,7 +25,8 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether the row is *light*. Light rows with the same key count only once for the limit of tracked records.
+    /// Whether the row is *light*. Light rows with the same key together count as one record towards the limit of
+    /// tracked records (records that have a row).
     ///
     /// Job results in `results.<queue>` are light. A record without a time to live is light in two cases: its topic has
     /// `retention: done`, or it is a stream's message with a subject (from log format 3 on).
@@ -43,7 +44,7 @@ impl<'a> Row<'a> {
     }
 
     /// Returns whether the record is a job's result in `results.<queue>`, which counts as an ended job. These results
-    /// are the only light rows with a time to live.
+    /// are the only rows that have both `is_light` and a time to live.
     pub(super) fn is_result(&self) -> bool {
         self.is_light && self.ttl_ms > 0
     }

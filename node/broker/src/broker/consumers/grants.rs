@@ -72,7 +72,8 @@ pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<Open>,
-    /// The leader at which the open request waits for new messages. `None` unless that request is an advance request.
+    /// The leader that holds the open request until new messages arrive. `None` if the open request is an ordinary one,
+    /// which the leader commits at once.
     advanced_to: Option<Leader>,
     /// The last request whose grants were fetched from the leader and given back. They must not be given back again
     /// when this node applies the request.
@@ -101,7 +102,8 @@ impl<'a> Grants<'a> {
         (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
     }
 
-    /// Commits the answers in `unsent`. If there are none, waits for the result of the open request instead.
+    /// Gives back the grants that this node did not send, by committing `unsent`. If there are none, waits for the
+    /// result of the open request instead.
     pub(super) async fn settle(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
@@ -109,14 +111,15 @@ impl<'a> Grants<'a> {
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
         // Keep `unsent` for a retry only if the commit has certainly failed. If the commit did succeed, another node
-        // may have delivered the message since, and a retry would give back that node's delivery.
+        // may have delivered the message in the meantime, and a retry would cancel that node's delivery.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
         returned.map(|()| None)
     }
 
-    /// Catches up with the leader if `must_catch_up` is set, and then returns `true`: any earlier plan is outdated.
+    /// Catches up with the leader if `must_catch_up` is set, and then returns `true` to tell the caller that its
+    /// delivery plan is outdated.
     /// Fails at once if the port reports that this node is behind.
     pub(super) async fn catch_up(&mut self) -> Result<bool, DeliveryError> {
         if mutant::is_broken(Mutant::BehindNodePulls) {
@@ -160,13 +163,14 @@ impl<'a> Grants<'a> {
         self.unsent.extend(unsent);
     }
 
-    /// Queues acknowledgements for sent messages whose client does not acknowledge. See [`Delivery::awaits_sending`].
+    /// Queues acknowledgements for messages that this node has sent. Used for consumers whose clients send no
+    /// acknowledgements themselves. See [`Delivery::awaits_sending`].
     pub(super) fn confirm(&mut self, grants: impl Iterator<Item = Grant>) {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
-    /// Waits until this node applies any of this task's requests. Returns the result if that is the open request. The
-    /// grants of an earlier request are given back.
+    /// Waits until this node applies one of this task's requests. If the applied request is the open one, returns its
+    /// result. If it is an earlier request, gives its grants back.
     pub(super) async fn receive_any(&mut self) -> Option<Granted> {
         let delivery = self.mailbox.next().await;
         for &(offset, attempts) in &delivery.exhausted {
@@ -268,7 +272,8 @@ impl NatsConsumer {
         }
     }
 
-    /// Reports a message whose last attempt was not acknowledged. From log format 3 on, the leader does this.
+    /// Publishes the `MaxDeliveries` advisory for a message whose last attempt was not acknowledged. From log format 3
+    /// on, the leader publishes that advisory instead.
     fn advise_exhausted(&self, offset: u64, attempt: u64) {
         let advisory = Advisory {
             kind: AdvisoryKind::MaxDeliveries,

@@ -9,7 +9,7 @@
 //! lease.
 //!
 //! The question to the other voters is a pre-vote request that is marked as a leadership transfer. This module answers
-//! it, not the Raft engine.
+//! that request itself, so the Raft engine never sees it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -33,7 +33,8 @@ pub(super) enum Admission {
 /// Decides about a request to join. `is_awaited` says whether the node was left out when the cluster was formed and has
 /// never joined since.
 ///
-/// A node with the name of a member replaces this member: its data folder was deleted, or an older folder is used again.
+/// A joining node that has a member's name replaces that member. This happens when the member's data folder was
+/// deleted, or when an older folder is used again.
 /// But if the member runs on another machine, the node is refused. Otherwise, the two processes would replace each other
 /// for ever.
 pub(super) fn decide(
@@ -56,8 +57,8 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // A *rival* is a running member with the same name, which blocks the join if it has another address. A voter is
-        // always a rival. A learner is one only if the joining node's Raft id is not in the membership.
+        // Refuse the join if a *rival* has another address than the joining node. A rival is a running member with the
+        // same name. Exception: a learner is no rival if the joining node's Raft id is already in the membership.
         let is_rival = |known: &Known<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

@@ -5,8 +5,9 @@
 //! the first release read them.
 //!
 //! A copy of a whole cluster also has new addresses. If the copy's `cluster.yaml` omits a member, that member's stored
-//! address still points to the original cluster. So if every answering member has moved, the leader stores nothing
-//! until it knows all addresses. Otherwise the copy would seem never to have moved, and would connect to the original.
+//! address still points to the original cluster. So if every member that answers has moved, the leader stores no
+//! address until it knows the addresses of all members. Otherwise the copy would seem never to have moved, and would
+//! connect to the original.
 
 use std::{sync::Arc, time::Duration};
 
@@ -72,8 +73,8 @@ fn changed(members: Vec<(RaftId, Member, Option<Member>)>) -> Vec<(RaftId, Membe
     changed.filter(|(_, stored, found)| stored != found).collect()
 }
 
-/// Returns the address at which this node is connected to the member `id`, or `None` if the connection does not prove
-/// that it is this member.
+/// Returns the address at which this node is connected to the member `id`. Returns `None` unless the node at that
+/// address has identified itself as this member.
 fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> Option<Member> {
     if id == replica.own {
         return Some(own.clone());
@@ -83,11 +84,12 @@ fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> O
     is_member.then(|| connected.address.clone())
 }
 
-/// Stores new addresses of members. `changed` contains the stored and the new address of each.
+/// Stores the new addresses of members. Each item of `changed` is `(id, stored address, new address)`.
 async fn store(replica: &Replica, changed: &[(RaftId, Member, Member)], known: &MembershipId) {
     let found = changed.iter().map(|(id, _, found)| (*id, found.clone()));
     if let Err(error) = replica.raft.set_addresses(found.collect(), known).await {
-        // Another membership change is in progress, or this node no longer leads. The next comparison follows soon.
+        // The change fails if another membership change is in progress, or if this node no longer leads. The next
+        // periodic comparison of addresses tries again.
         tracing::debug!(target: "raft", "could not store new addresses of members, trying again: {error}");
         return;
     }

@@ -11,7 +11,8 @@ use crate::platform::runtime;
 /// The size of one read, and the pause after a read of this size. A pass reads 8 MiB a second.
 const STEP_BYTES: u32 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(125);
-/// The pause between two passes is this many times the duration of the last pass, but at least [`SHORTEST_REST`].
+/// After a pass over all files, the scrubber pauses for `REST_PER_PASS` × the duration of that pass, but at least for
+/// [`SHORTEST_REST`].
 const REST_PER_PASS: u32 = 3;
 const SHORTEST_REST: Duration = Duration::from_secs(10);
 
@@ -29,8 +30,8 @@ pub(crate) async fn run(files: Arc<Files>) {
         }
         // End the pass at the log's current end, because a pass that included new entries might never finish.
         let end = log.flushed_index().map_or(0, |last| last + 1);
-        // Begin each pass at a random segment. Otherwise, a node that restarts often would never reach some segments,
-        // and opening the log does not check old segments either.
+        // Begin each pass at a random segment. Otherwise, a node that restarts often would never reach some segments.
+        // Their damage would go unnoticed, because a node does not check old segments when it opens its log.
         let first = log
             .segments()
             .choose(&mut runtime::rng())

@@ -74,7 +74,7 @@ impl History {
         self.note(now, kind, Some(member), failure.map(|(from, _)| from), offset);
     }
 
-    /// Keeps the failed deliveries of a coordinator that ends.
+    /// Takes over the failed deliveries of a coordinator that is stopping, so that the next coordinator knows them.
     pub(super) fn inherit(&mut self, failed: BTreeMap<u64, Failure>) {
         self.inherited.extend(failed);
         while self.inherited.len() as u64 > GROUP_WINDOW {

@@ -36,19 +36,21 @@ pub(super) struct Proposer {
 pub(super) struct Proposed {
     pub plan: Plan,
     pub result: PublishResult,
-    /// The original offsets of the dead letters, which are the last records of the submission.
+    /// For each dead letter in the submission, the offset of its original record. The dead letters come last in the
+    /// submission.
     pub dead_letters: Vec<u64>,
     /// True if a dead letter is missing because its original record could not be read.
     pub is_missing_dead_letters: bool,
 }
 
-/// Returns how often a topic of this name was deleted.
+/// Returns how many times a topic of this name has been deleted.
 pub(super) fn generation(state: &State, topic: &str) -> u64 {
     state.topics.get(topic).map_or(0, Topic::generation)
 }
 
 impl Proposer {
-    /// Returns whether the group's topic was deleted. A topic and a group of the same names may exist again.
+    /// Returns whether the group's topic was deleted since this proposer was created. The result stays true even if the
+    /// topic and the group were created again under the same names.
     pub(super) fn is_outdated(&self, state: &State) -> bool {
         generation(state, &self.key.0) > self.generation
     }

@@ -20,7 +20,8 @@ struct Idle {
 }
 
 impl IdleHistories {
-    /// Keeps the history of a coordinator that started at `started`.
+    /// Stores the history of a group whose coordinator has stopped. `started` is the time at which that coordinator
+    /// began.
     pub(super) fn keep(&mut self, key: Key, term: u64, started: Instant, history: History) {
         let began = started - history.coordinator_start;
         self.0.insert(key, Idle { term, began, history });

@@ -39,8 +39,8 @@ impl<'a> Matcher<'a> {
                 .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
     }
 
-    /// Returns the first match that is not part of a longer number, as "12" is in "3124". Falls back to the first match
-    /// of any kind.
+    /// Returns the first match of the search text, skipping matches inside a longer number, such as "12" in "3124". If
+    /// all matches are inside numbers, returns the first match.
     pub(super) fn best_match(&mut self, job: &Loaded) -> Option<JobMatch> {
         let (needle, mut first) = (self.needle.as_mut()?, None);
         for (field, text) in job.texts() {

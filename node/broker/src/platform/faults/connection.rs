@@ -64,7 +64,8 @@ impl Transport for FaultyTransport {
     }
 }
 
-/// Passes frames on directly, and inserts the queue when faults are switched on.
+/// The sending side of a connection while fault injection is off. It passes frames on directly, and inserts the delay
+/// queue once faults are switched on.
 struct Dormant {
     out: FramesOut,
     waiting: Option<(Faults, Arc<OnceLock<Peer>>)>,

@@ -84,8 +84,8 @@ impl Replica {
             let within = move || {
                 let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
-                // Accept `entry` only if it is not the segment's last entry, which can be without records. Otherwise
-                // return `None`, so that the function falls back to searching all segments.
+                // If `entry` is the segment's last entry, it may contain no records. Return `None` in that case, so
+                // that the function falls back to searching all segments.
                 Ok::<_, io::Error>(tables.note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {

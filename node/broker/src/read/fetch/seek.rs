@@ -1,5 +1,5 @@
 //! Finding an offset in a topic by log index, Lamport time or cluster time. A binary search reads one record in each
-//! step. If deleted offsets directly precede the wanted record, the result may be one of them.
+//! step. If deleted offsets directly precede the wanted record, the result may be one of the deleted offsets.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;

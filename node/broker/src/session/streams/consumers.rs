@@ -16,7 +16,7 @@ use crate::{
     rights::{Forbidden, TopicRight},
 };
 
-/// Whether a consumer may or must exist before a request.
+/// Whether a request may only create a consumer, only update an existing one, or do either.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
@@ -67,8 +67,9 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    /// Returns whether the user may see a consumer's filters, which can reveal keys. The consumer's readers may see
-    /// them. So may the managers of a durable consumer, who need the filters for an update.
+    /// Returns whether the user may see a consumer's filters, which can reveal keys. Users who may read from the
+    /// consumer see the filters. Users who manage a durable consumer also see them, because an update needs the
+    /// filters.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
             || (!config.durable_name.is_empty() && self.require_durable(config).is_ok())
@@ -76,7 +77,8 @@ impl<'a> Stream<'a> {
 
     pub(super) fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
         let (config, revision) = self.consumer_config(name)?;
-        // A temporary consumer needs only the right to read, because clients delete theirs when they unsubscribe.
+        // Managing a temporary consumer needs only the right to read, because clients delete their temporary consumers
+        // when they unsubscribe.
         if config.durable_name.is_empty() {
             self.session.check_consumer(self.name, name)?;
         } else {

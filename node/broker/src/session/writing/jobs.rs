@@ -25,7 +25,7 @@ use crate::{
     session::Session,
 };
 
-/// A worker's reason for a missing result is cut to this length.
+/// When a worker reports why a job has no result, that text is truncated to this many bytes.
 const MAX_CAUSE_BYTES: usize = 180;
 
 /// The result of a job that is about to be acknowledged.
@@ -34,7 +34,8 @@ pub struct JobResult {
     header: Option<(&'static str, String)>,
     /// Set if the job's producer expects the result in `results.<queue>`.
     address: Option<Address>,
-    /// Whether this is a copy of a message to `results.<queue>`. A copy is stored even if it is empty.
+    /// Whether this result was copied for a parent job from a message that the worker sent to `results.<queue>`. A copy
+    /// is stored even if it is empty.
     is_copy: bool,
 }
 
@@ -224,7 +225,7 @@ impl Writer {
         })
     }
 
-    /// Adds a finish that has no messages.
+    /// Adds a finish that publishes no further messages: only the job's acknowledgement and its result.
     pub fn acknowledge(&mut self, finish: Finish) {
         self.add_answer(&finish.key, finish.receipt, Verdict::Ack);
         self.add_result(finish);

@@ -1,4 +1,5 @@
-//! Waits for the result of a writer's records, and notes it in the counters, the trace and the session.
+//! Waits for the outcome of the records that a writer has submitted. Then updates the counters, the trace and the
+//! session.
 
 use wiber_protocol::{
     event::EventKind,
@@ -17,7 +18,8 @@ use crate::{
     write::PublishResult,
 };
 
-/// Records that were submitted together. If this handle is dropped, records that are still in a queue are not stored.
+/// Records that were submitted together. If this handle is dropped, records that still wait to be batched are not
+/// stored.
 pub struct Submitted {
     pub(super) named: Named,
     pub(super) pending: Pending,
@@ -26,7 +28,7 @@ pub struct Submitted {
 }
 
 impl Session {
-    /// Waits for the result of submitted records. The session's later reads see them.
+    /// Waits for the result of submitted records. Later reads in this session are guaranteed to see these records.
     pub async fn result(&self, submitted: Submitted) -> (Named, PublishResult) {
         let (named, counters) = (submitted.named, self.counters());
         let (result, elapsed) = submitted.pending.result().await;

@@ -3,12 +3,13 @@
 
 use wiber_state::Usage;
 
-/// Cleaning copies at most this many live bytes for each dead byte that it frees. So it begins when a third is dead.
+/// Cleaning copies at most this many live bytes for each dead byte that it frees. So a prefix of the log is worth
+/// cleaning once a third of its bytes are dead.
 const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const LAST_RESORT_COPIES: u64 = 100;
-/// Each cut writes a snapshot. So a round covers at least this many times the snapshot's size, if that much is worth
-/// cleaning.
+/// A cleaning round covers at least `ROUND_PER_SNAPSHOT` × the snapshot's size, if that much of the log is worth
+/// cleaning. Each round's cut writes a snapshot, so smaller rounds would cost too much.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
 /// The next step of cleaning.
@@ -53,7 +54,7 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
 ///
 /// `purged_bytes` is the space that entries from before the last cut still occupy in the first file. This space counts
 /// as freed only if the prefix ends at a file boundary or covers all segments. A cut in the middle of a file would
-/// waste space in the same way again.
+/// again leave deleted entries on disk, at the start of that file.
 pub(crate) fn last_resort(
     segments: &[(u64, Usage)],
     files: &[(u64, u64)],
@@ -82,8 +83,8 @@ pub(crate) fn last_resort(
     Some(end?.0)
 }
 
-/// Shortens the round that ends at `last_index`, so that its copies fit into `room_bytes`. Fails with the bytes that are
-/// missing if not even one segment fits.
+/// Shortens the cleaning round that ends at `last_index`, so that the live records to copy fit into `room_bytes`. If
+/// not even one segment fits, the error is the number of missing bytes.
 pub(crate) fn fit(segments: &[(u64, Usage)], last_index: u64, room_bytes: u64) -> Result<Plan, u64> {
     let (mut live_bytes, mut plan) = (0, None);
     for (last, usage) in segments.iter().take_while(|(last, _)| *last <= last_index) {

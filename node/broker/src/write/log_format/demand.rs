@@ -1,4 +1,5 @@
-//! Decides whether a batch needs or prefers a switch from log format 1 to 2. Also describes the cause of any switch.
+//! Decides whether a batch requires a switch from log format 1 to 2, or would only benefit from that switch. Also
+//! describes why a switch to any format was made.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -72,8 +72,8 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // Check that the group can track one more cancelled job, since replacing a job cancels it. In a batch, check
-        // even if no job to replace was found: the batch's earlier jobs are not stored yet, and may be replaced too.
+        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check even
+        // if no job to replace was found: the new job may replace an earlier job of the batch, which is not stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -112,8 +112,8 @@ impl State {
         Some(PublishOutcome::Job(outcome))
     }
 
-    /// Returns the open jobs that hold the unique name `name`. Checks each job with the group, because the card of a
-    /// deleted job may not be updated yet.
+    /// Returns the open jobs that hold the unique name `name`. Asks the queue's group whether each job is still open,
+    /// because the card of a deleted job may not be updated yet.
     pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
         let is_open = move |slot: &Slot| {
             slot.offset()
@@ -197,8 +197,8 @@ impl State {
         }
     }
 
-    /// Stores a job that has passed admission. Checks for duplicates again, because earlier jobs of its batch are stored by
-    /// now.
+    /// Stores a job that has passed admission. Checks for duplicates again, because the job may duplicate an earlier
+    /// job of the same batch, which was not stored yet during admission.
     pub(in crate::apply) fn enqueue(
         &mut self,
         origin: Origin,
@@ -310,8 +310,8 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // Keep the enqueue time, the claim and the steps from the delayed job's card. The other fields come from
-            // the message, because they are missing in a card that `adopt_delayed` has made.
+            // Keep the enqueue time, the claim on a unique name, and the steps from the delayed job's old card. Take
+            // the other fields from the message, because the old card lacks them if `adopt_delayed` created it.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;

@@ -18,7 +18,7 @@ use crate::{
     mutant,
 };
 
-/// The errors and keys of deleted records that one step of the walk has found in a consumer.
+/// The error texts and keys that a consumer still stores for deleted records, as found by one step of an erasure.
 #[derive(Default)]
 struct Traces {
     /// The offsets of the pending jobs that still store an error although their records are deleted.
@@ -44,7 +44,8 @@ impl Consumers {
         self.erasing.is_some()
     }
 
-    /// Continues the erasure for a few milliseconds.
+    /// Does the next step of the erasure in progress. A step visits a limited number of jobs, and takes a few
+    /// milliseconds.
     pub(crate) fn erase_on(&mut self, env: Env<'_>) {
         let most = if mutant::has_tiny_steps() { 4 } else { 4_096 };
         let mut visited = 0;
@@ -105,9 +106,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        // If only errors are erased, it is usually enough to visit the offsets below `log_start_offset`. Above that
-        // offset, deleting a record at once ends its job or clears the job's error. The exception is a job with a copy
-        // in a dead letter.
+        // If only errors are erased, the jobs from `log_start_offset` on need no visit: when one of their records is
+        // deleted, the job ends or loses its error immediately. This does not hold for jobs that have a copy in a dead
+        // letter, so visit all jobs if there is such a copy.
         let end = if walk.with_keys || self.pending().has_copies() {
             u64::MAX
         } else {

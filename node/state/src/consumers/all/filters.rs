@@ -13,8 +13,9 @@ use crate::consumers::key::{Key, Kind};
 
 type Names = BTreeSet<Arc<str>>;
 
-/// Indexes each topic's consumers of one kind by the prefix of each filter: the text before its first wildcard. Groups
-/// without a filter are left out, because their index entries would take more memory than the groups themselves.
+/// Indexes consumers by topic, and then by the *prefix* of each filter: the text before its first wildcard. One index
+/// holds either groups or NATS consumers. Groups without a filter are left out, because their index entries would take
+/// more memory than the groups themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
 
@@ -53,8 +54,8 @@ impl Filters {
         }
     }
 
-    /// Returns the names of the consumers whose filters may match `subject`. The names under each prefix come in sorted
-    /// order, starting after the name `after` and wrapping around.
+    /// Returns the names of the consumers whose filters may match `subject`. The index has a sorted set of names for
+    /// each prefix of `subject`. Each set is read starting after the name `after`, and wraps around.
     pub(crate) fn covering<'a>(
         &'a self,
         stream: &str,

@@ -1,4 +1,4 @@
-//! Creates, changes, moves and deletes groups, and moves all consumers to a newer log format.
+//! Creates, changes and deletes groups, and moves their positions. Also converts all consumers to a newer log format.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Decides whether any consumer still needs a stored record. `retention: done` and NATS's retention by interest ask
-//! before they delete the record. A schedule asks to find out whether its last job is still open.
+//! Decides whether any consumer still needs a stored record. `retention: done` and NATS's retention by interest call
+//! this module before they delete a record. A schedule calls it to learn whether its last job is still open.
 
 use std::{
     ops::Bound,
@@ -24,8 +24,8 @@ use crate::{
 static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 
 impl Consumer {
-    /// Returns whether the consumer still needs the record at `offset`. That includes a message that a NATS consumer has
-    /// given up, because no dead letter preserves it.
+    /// Returns whether the consumer still needs the record at `offset`. A NATS consumer also needs a message that has
+    /// used up its attempts, because there is no dead letter with a copy of the message.
     fn needs(&self, offset: u64, source: Source<'_>) -> bool {
         let is_open = self
             .pending()
@@ -42,8 +42,9 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether any consumer has yet to end the record at `offset`. A deleted record counts only while a worker holds
-    /// it. A record that a NATS consumer has given up does not count, because it would block a schedule for ever.
+    /// Returns whether any consumer has not yet ended the record at `offset`. A deleted record is needed only while a
+    /// worker holds it. A record that has used up its attempts at a NATS consumer is not needed: otherwise a schedule
+    /// would wait for that job for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
         self.on_topic(topic).any(|(key, consumer)| {
@@ -59,8 +60,8 @@ impl Consumers {
     /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match the
     /// record's key.
     ///
-    /// The search starts with the consumer that follows `after`. If consumers answer in the order of their names, that
-    /// consumer still needs the record, and the search ends at once.
+    /// The search starts with the consumer that follows `after`. This is a shortcut for consumers that acknowledge in
+    /// the order of their names: the next consumer then still needs the record, so the search ends at once.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,
@@ -101,8 +102,8 @@ impl Consumers {
         })
     }
 
-    /// Returns whether any consumer has ended the stored record at `offset`. Records before the offset at which a
-    /// consumer was created, or to which it was moved, do not count.
+    /// Returns whether any consumer has ended the stored record at `offset`. A consumer that skipped the record,
+    /// because it was created at or moved to a later offset, does not count.
     pub(crate) fn any_has_ended(
         &self,
         topics: &Topics,
@@ -123,8 +124,8 @@ impl Consumers {
     }
 
     /// Returns whether a NATS consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
-    /// NATS's retention by interest uses this. The search starts after the consumer named `after`. Pass `None` for a
-    /// new message: then every consumer with a matching filter needs it.
+    /// NATS's retention by interest uses this. The search starts after the consumer named `after`. For a new message,
+    /// set `after` to `None`: every consumer with a matching filter then counts as needing the message.
     pub(crate) fn need(
         &self,
         topics: &Topics,

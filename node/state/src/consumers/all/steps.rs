@@ -72,7 +72,7 @@ impl Consumers {
         self.edit_and_dispatch(key, env, |group, context| group.wake(offset, context));
     }
 
-    /// Marks a job in its group as having stored steps. The group loses this mark at a redrive or a seek.
+    /// Restores the group's flag that the job at `offset` has stored steps. A redrive or a seek clears that flag.
     ///
     /// If the current entry has just given the job to a worker without support for steps, withdraws that delivery.
     pub(crate) fn recall_steps(&mut self, key: &Key, offset: u64, env: Env<'_>) {

@@ -1,5 +1,8 @@
 //! The encoding of consumers. In log format 2, a checkpoint stores the part `base` (see below) of every NATS consumer.
-//! From format 3 on, it stores `changes`: only the consumers that changed. All numbers are varints.
+//! From format 3 on, it stores `changes`: only the consumers that changed. All numbers are varints. In the grammar, `·`
+//! joins consecutive fields, `[x]` is not always present, and `count · { x }*` is a list that begins with its length.
+//! `x (2)` consists of two numbers, and `a + 8 × b` packs several small values into one number. The word `bytes`,
+//! `flag` or `option` after a name gives that field's type: a byte string, a boolean or an optional value.
 //!
 //! ```text
 //! changes = count · { topic bytes · is_nats flag · name bytes · exists flag · [base · rest] }*
@@ -43,9 +46,9 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// Says that the fields of log format 4 follow.
+/// A flag in the encoding, set if the part `more` (the fields of log format 4) follows.
 const HAS_MORE: u64 = 4;
-/// Says that the fields of log format 5 follow, too.
+/// A flag in the encoding, set if the fields of log format 5 follow.
 const IS_FORMAT_5: u64 = 8;
 
 /// Returns the approximate memory use of `changes`.
@@ -78,7 +81,8 @@ pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consu
 
 impl Consumer {
     pub(crate) fn encode(&self, format: u32) -> Bytes {
-        // Reserve space first: growing a large buffer would leave its smaller allocations with the allocator.
+        // Allocate a large buffer up front. Growing it step by step would leave the allocator holding the memory of all
+        // the smaller buffers.
         let mut out = BytesMut::with_capacity(usize::try_from(self.encoded_bytes() / 2).unwrap_or(0));
         self.put_base(&mut out, format);
         self.put_rest(&mut out);

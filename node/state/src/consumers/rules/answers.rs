@@ -110,8 +110,9 @@ impl Consumer {
             },
             Ack::InProgress => {
                 let due_ms = self.timeout_ms(job.attempts, now_ms);
-                // In two cases, extend only the holder's deadlines and leave the job unchanged: the holder still has
-                // the job, or has already nacked it. A late extension must not overwrite the nack's delay.
+                // If the holder still has the job, extend only the holder's deadlines and leave the job unchanged. Do
+                // the same if the holder has already nacked the job, because a late extension must not overwrite the
+                // nack's delay.
                 if job.place == Place::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
                     let (holder, delivery) = (job.holder, job.delivery);
                     self.holders.note_answer(holder, delivery, due_ms);

@@ -24,12 +24,12 @@ use crate::consumers::{
 /// A grace period for a group's only worker, in acknowledgement timeouts. During this period, a silent worker still
 /// gets its full number of jobs, because it may be collecting a batch before it answers.
 const BATCH_TIMEOUTS: u64 = 3;
-/// Sets how long a group's only member may stay silent before it counts as hung: about
-/// `RECORDS_TO_HANG * max_deliveries` timeouts. In that time, this many records could use up their attempts one after
+/// A group's only member counts as hung after it has been silent for about `RECORDS_TO_HANG * max_deliveries`
+/// acknowledgement timeouts. That is long enough for `RECORDS_TO_HANG` records to use up their attempts, one after
 /// another.
 const RECORDS_TO_HANG: u64 = 4;
-/// A job with steps is *set aside* if no worker that supports steps has room. One dispatch sets aside about this many
-/// jobs, and the next entry continues.
+/// A job with steps is *set aside* if no worker that supports steps has room. One dispatch stops after it has set aside
+/// about this many jobs. The next log entry continues that work.
 const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
@@ -134,8 +134,8 @@ impl Consumer {
     }
 
     /// Pauses redeliveries while all members hang, so that the jobs do not use up their attempts. Returns the end of
-    /// the pause. Redeliveries never stop entirely, because a worker may fail a record by ignoring it. Without
-    /// `max_deliveries`, there is no pause.
+    /// the pause. Redeliveries never stop entirely, because some workers report a failure by simply not answering.
+    /// Without `max_deliveries`, there is no pause.
     fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
         let since_ms = self
             .members()
@@ -178,8 +178,8 @@ impl Consumer {
         count
     }
 
-    /// Gives isolated jobs to idle members. If a job finds no idle member, returns the number of a member that must get
-    /// no further jobs until it is idle.
+    /// Gives isolated jobs to idle members. If no member is idle, reserves a member for the waiting job and returns
+    /// that member's number. The caller must give this member no further jobs, so that it becomes idle.
     fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
         let wanted = Wanted {
             takes: Takes::Isolated,

@@ -1,4 +1,4 @@
-//! Creates, configures and moves a consumer.
+//! Creates and configures a consumer, and moves its position in the topic.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub(crate) fn changes_of(settings: GroupSettings) -> GroupChanges {
     changes
 }
 
-/// Returns the definition of a group after `changes`. Without `old`, the group is new.
+/// Returns a group's definition with `changes` applied. `old` is the current definition, or `None` for a new group.
 pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> ConsumerDefinition {
     let mut new = old.cloned().unwrap_or_else(|| ConsumerDefinition {
         ack_policy: AckPolicy::Explicit,
@@ -65,7 +65,7 @@ pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) 
 }
 
 impl Consumer {
-    /// Creates a group without a ledger. See [`Self::open`].
+    /// Creates a group that starts at `offset`. The group has no ledger until [`Self::open`] is called.
     pub(crate) fn new_group(origin: Origin, era: Era, definition: ConsumerDefinition, offset: u64) -> Self {
         let start = ConsumerStart {
             offset,
@@ -157,7 +157,8 @@ impl Consumer {
     }
 
     /// Moves the group to the offset `next`, and forgets its pending jobs. A redriven job stays pending, because its
-    /// dead letter cannot be redriven twice. The exception is a job whose original record the group will reach again.
+    /// dead letter cannot be redriven twice. But if the group will reach that job's original record again, the redriven
+    /// job is forgotten too.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.keep_cancelled_from(next, source);

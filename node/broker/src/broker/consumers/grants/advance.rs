@@ -18,9 +18,9 @@ impl Grants<'_> {
         self.advanced_to.is_some()
     }
 
-    /// Asks the leader to hold `request` until messages arrive for the first `added` pulls. Returns false if the leader
-    /// cannot hold it. After `true`, the caller must call [`Self::withdraw`] within [`crate::Timings::advance`], and
-    /// must make no other request until then.
+    /// Asks the leader to hold `request` until messages arrive. `added` is the number of pulls that have arrived so
+    /// far. Returns false if the leader cannot hold the request. After `true`, the caller must call [`Self::withdraw`]
+    /// within [`crate::Timings::advance`], and must make no other request until then.
     pub(in crate::broker) async fn request_in_advance(
         &mut self,
         request: DeliveryRequest,

@@ -16,7 +16,8 @@ impl MemberSlot {
     }
 }
 
-/// Notes what a member holds, before the coordinator removes the member.
+/// Records in the group's history that a member leaves, and which records it still holds. Call this before the
+/// coordinator removes the member.
 pub(super) fn note_leaving(
     core: &mut Coordinator,
     proposer: &Proposer,
@@ -32,7 +33,8 @@ pub(super) fn note_leaving(
 }
 
 impl Task {
-    /// Adds the stored dead letters to the group's history. The last items of `outcomes` belong to `offsets`.
+    /// Adds the stored dead letters to the group's history. `outcomes` ends with one outcome for each of `offsets`,
+    /// which says whether that record's dead letter was stored.
     pub(super) fn note_dead_letters(&mut self, now: Duration, offsets: &[u64], outcomes: &[PublishOutcome]) {
         let outcomes = &outcomes[outcomes.len().saturating_sub(offsets.len())..];
         for (offset, outcome) in offsets.iter().zip(outcomes) {

@@ -15,8 +15,8 @@ use crate::jetstream::{
     times::duration_text,
 };
 
-/// The highest `max_waiting` and `max_ack_pending` of a consumer. They equal the limits for all waiting pulls of a node, and
-/// for all pending messages of the cluster.
+/// The highest `max_waiting` and `max_ack_pending` that a consumer may set. `MAX_WAITING` equals a node's total limit
+/// of waiting pulls. `MAX_ACK_PENDING` equals the cluster's total limit of pending messages.
 const MAX_WAITING: i64 = 100_000;
 const MAX_ACK_PENDING: i64 = 1_000_000;
 const MAX_FILTERS: usize = 256;

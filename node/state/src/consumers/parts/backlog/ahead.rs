@@ -1,4 +1,4 @@
-//! Remembers the next few records of a lane, because a lookup in the topic's index misses the processor's caches several times.
+//! Caches the next few records of a lane, because each lookup in the topic's index costs several CPU cache misses.
 
 use std::{ops::Range, sync::Arc};
 

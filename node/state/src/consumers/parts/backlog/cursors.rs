@@ -1,4 +1,5 @@
-//! Where the backlog of a lane begins, for each priority.
+//! Keeps a lane's cursors, one for each priority. A cursor marks where the lane's undelivered jobs of that priority
+//! begin.
 
 use bytes::BytesMut;
 use wiber_protocol::{
@@ -44,7 +45,7 @@ impl Cursors {
         }
     }
 
-    /// Returns the priorities that have jobs, the highest first.
+    /// Returns `(priority, cursor)` for each priority that has jobs, the highest priority first.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (i8, Cursor)> {
         let priorities: &[i8] = if self.others.is_some() { &PRIORITIES } else { &[0] };
         let all = priorities.iter().map(|priority| (*priority, self.get(*priority)));

@@ -1,5 +1,6 @@
 //! Encodes, decodes and checks the fields of a backlog. `consumer/form.rs` gives the position of each piece within a
-//! consumer's encoding. All numbers are varints.
+//! consumer's encoding. All numbers are varints. Below, `·` joins consecutive fields, `|` separates alternatives, and
+//! `count · { x }*` is a list that begins with its length.
 //!
 //! ```text
 //! locks  = count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
@@ -194,8 +195,8 @@ impl Backlog {
         }
     }
 
-    /// Decodes the lanes. Call it after the pending jobs and the settings of lanes have been decoded. During a restore,
-    /// the lanes count the jobs in `arrived` instead of `jobs`.
+    /// Decodes the lanes. Call it after the pending jobs and the settings of lanes have been decoded. The lanes'
+    /// counters are rebuilt from `jobs`, or during a restore from the restored pending jobs in `arrived`.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,

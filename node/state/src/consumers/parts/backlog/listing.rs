@@ -1,4 +1,4 @@
-//! Lists the lanes of a consumer, each with the reason why its jobs wait. Nothing here decides anything.
+//! Lists the lanes of a consumer, each with the reason why its jobs wait. The listing has no effect on deliveries.
 
 use std::collections::{HashMap, HashSet};
 
@@ -77,8 +77,8 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Find the lanes that have a due retry. The lanes themselves may not know yet: a due retry stays in the
-        // schedules of `pending` until a worker has room.
+        // Find the lanes that have a job whose retry is due. Look in `pending` for them, because a due job is not moved
+        // to its lane until a worker has room.
         let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
             .into_iter()
             .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));

@@ -26,13 +26,13 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// Passed records are counted exactly while at most this many keys have any. With more keys, each lock's cached count
-/// is used, which may still include deleted records.
+/// If at most this many keys have passed (skipped) records, those records are counted exactly. With more keys, each
+/// lock's cached count is used, which may still include deleted records.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns the offset at which the passed records of `key` begin, for each priority ([`Lock::starts`]). The caller
-    /// passes the key's `Lock::from` as `from`, so no lookup is needed without priorities.
+    /// Returns, for each priority, the offset at which the skipped records of `key` begin ([`Lock::starts`]). `from`
+    /// must be the key's `Lock::from`. Without priorities, `from` is the answer, which saves a lookup.
     fn starts_of(&self, key: &str, from: u64) -> Starts {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
@@ -75,14 +75,14 @@ impl Backlog {
         firsts.min()
     }
 
-    /// Returns the offset of the first passed record of `key`, ignoring cancelled records. `from` is the key's
-    /// `Lock::from`.
+    /// Returns the offset of the first record of `key` that the search has skipped and that is not cancelled. `from` is
+    /// the key's `Lock::from`.
     pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
         self.advance_starts(key, &mut self.starts_of(key, from), source)
     }
 
-    /// Builds a free lock that points to the next passed record of `key`, at or after `starts`. Returns `None` if there
-    /// is no such record.
+    /// Builds a lock that no job holds, and that points to the next skipped record of `key` at or after `starts`.
+    /// Returns `None` if there is no such record.
     fn lock_of_passed(&self, key: &str, mut starts: Starts, source: Source<'_>) -> Option<Lock> {
         Some(Lock {
             from: self.advance_starts(key, &mut starts, source)?,
@@ -92,8 +92,8 @@ impl Backlog {
         })
     }
 
-    /// Notes that the search has passed the record of `key` at `offset`. If the key has no lock yet, creates a taken
-    /// lock, because the same plan is about to deliver an earlier record of the key.
+    /// Notes that the search has skipped the record of `key` at `offset`. If the key has no lock yet, creates one and
+    /// marks it as taken, because the current plan is about to deliver an earlier record of the key.
     pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
         // Keep the lowest passed offset. Each priority has its own cursor, so a later record may have been passed
         // first.
@@ -119,7 +119,8 @@ impl Backlog {
         self.locks.put(key.clone(), lock);
     }
 
-    /// Removes a lock. Tells the members if retention has deleted records that waited behind it.
+    /// Removes and returns the lock of `key`. If retention has deleted records that waited for this key, tells the
+    /// group's members that records were skipped.
     fn take_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<Lock> {
         let lock = self.locks.take(key)?;
         if lock.has_passed {
@@ -137,8 +138,8 @@ impl Backlog {
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
-    /// Locks the key of a record that has just had its first delivery, and returns that key. Without `order: key`, this
-    /// happens only if the key still has a lock from the time when the setting was on.
+    /// Locks the key of a record that has just had its first delivery, and returns that key. If `order: key` has been
+    /// turned off, only a key that still has an entry in `locks` is locked.
     pub(crate) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) -> Option<Arc<str>> {
         let by_key = self.definition.by_key();
         if !by_key && self.locks.is_empty() {
@@ -180,8 +181,8 @@ impl Backlog {
         !was_taken
     }
 
-    /// Removes the ended job at `offset` from the lock of `key`, or from the lock's queue. Returns the offset of the
-    /// pending job that gets the lock next, if any.
+    /// Updates the lock of `key` when the job at `offset` has ended. The job either held the lock or waited for it.
+    /// Returns the offset of the pending job that gets the lock next, if any.
     pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) -> Option<u64> {
         if self.locks.queue_of(key)?.remove(&offset) || mutant::breaks(Invariant::Locks) {
             return self.end_run_out_of_turn(key, offset, source);
@@ -189,8 +190,8 @@ impl Backlog {
         self.pass_lock(key, source)
     }
 
-    /// Adds a job to the queue of its key's lock, even if the job holds that lock. If `is_running` is set, the job
-    /// continues its attempt *out of turn*, that is, without the lock.
+    /// Puts the job at `offset` among the jobs that wait for the lock of `key`, even if the job has held that lock so
+    /// far. If `is_running` is set, the job continues its attempt *out of turn*, that is, without the lock.
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -325,13 +326,15 @@ impl Backlog {
         self.locks.len()
     }
 
-    /// Returns the keys that have passed records, and no pending job.
+    /// Returns the unlocked keys whose records wait: the search has skipped those records, and the key has no pending
+    /// job.
     pub(crate) fn free_keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.locks.ready().map(|(_, key)| key)
     }
 
-    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner, or none while jobs run
-    /// out of turn. All other pending jobs of the key must be in the lock's queue.
+    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner, or none while
+    /// jobs of its key run *out of turn*, that is, without holding the lock. All other pending jobs of the key must be
+    /// in the lock's queue.
     pub(crate) fn locks_agree(&self, jobs: &Paged<u64, Pending>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
         let mut out_of_turn = BTreeSet::new();

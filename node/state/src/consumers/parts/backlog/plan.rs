@@ -19,10 +19,10 @@ use crate::{
 pub struct Plan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
-    /// The offsets of the pending jobs to end: their records are deleted, or they have no attempt left and get no dead
-    /// letter.
+    /// The offsets of the pending jobs to end. A job ends if its record was deleted, or if it has no attempt left and
+    /// gets no dead letter.
     pub abandoned: Vec<u64>,
-    /// The consumer has no new record below this offset.
+    /// A later search may start at this offset, because this search found no new record for the consumer below it.
     pub skip_to: u64,
     /// Whether the search stopped at its limit of visited records ([`super::plan_steps`]). The next plan continues the
     /// search.
@@ -57,7 +57,8 @@ impl Plan {
 }
 
 impl Backlog {
-    /// Begins a plan. The caller has found no new record for the consumer below `skip_to`.
+    /// Creates a plan without jobs. Its search may start at `skip_to`, because the caller has found no new record for
+    /// the consumer below that offset.
     pub(crate) fn empty_plan(&self, skip_to: u64, source: Source<'_>) -> Plan {
         let next = self.position(source).max(self.skipped_to(skip_to));
         Plan {
@@ -97,8 +98,8 @@ impl Backlog {
         }
     }
 
-    /// Adds new records to `plan` until it is full. Passes the records of locked keys, and notes only the first offset
-    /// of each key.
+    /// Adds new records to `plan` until it is full. Skips the records of locked keys, and remembers the first skipped
+    /// offset of each key.
     fn search(
         &self,
         source: Source<'_>,

@@ -9,11 +9,11 @@ use crate::{
     jobs::{Card, Slot, StoredResult},
 };
 
-/// A job that a search has reached.
+/// What the first pass of a search has learned about one job.
 #[derive(Debug, Default)]
 pub struct Glance {
     pub serial: u64,
-    /// When the job was enqueued, or when its delay has ended.
+    /// The time at which the job was enqueued. For a job that was delayed, the time at which the delay ended.
     pub at_ms: Option<i64>,
     /// Whether the job must be loaded and tested even if its `records` lack the search text.
     pub is_suspect: bool,
@@ -24,7 +24,7 @@ pub struct Glance {
 }
 
 impl Glance {
-    /// Returns the topics of a queue's data, of its notes, and of its released results.
+    /// Returns the names of the topics that a search reads: `[the queue's topic, the topic of notes, results.<queue>]`.
     pub fn topics(queue: &str) -> [String; 3] {
         [
             queue.to_owned(),
@@ -35,7 +35,8 @@ impl Glance {
 }
 
 impl State {
-    /// Like [`Self::search_jobs`], but returns every visited job. `has_text` tests for the filter's text.
+    /// Like [`Self::search_jobs`], but returns every visited job, whether or not it matches. `has_text` returns whether
+    /// a string contains the search text.
     pub fn glance_at_jobs(
         &self,
         queue: &str,
@@ -60,9 +61,9 @@ impl State {
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
                 ..Glance::default()
             };
-            // List the records to search, if all of the job's texts are in `Glance::topics`. That is not so for a
-            // delayed job, a job with a dead letter, or an open job with errors. Such a job keeps `is_suspect`, so the
-            // second pass loads it.
+            // List the records in which to search for the text. Skip this for a delayed job, a job with a dead letter,
+            // and an open job with errors, because some of their texts are stored outside `Glance::topics`. Those jobs
+            // keep `is_suspect`, so the second pass loads them.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && glance.is_suspect
                 && filter.find.is_some()
