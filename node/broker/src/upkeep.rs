@@ -1,4 +1,4 @@
-//! The regular tasks that keep the log in order. Most of them work only while this node leads.
+//! The periodic maintenance tasks, such as retention and cleaning. Most of them work only while this node leads.
 
 pub(crate) mod agreement;
 pub(crate) mod cleaning;

@@ -115,7 +115,7 @@ pub enum PublishResult {
     /// Nothing was sent, because this node has no connection to the leader. The value names the leader, so that the
     /// client can connect to it.
     Unreachable(Member),
-    /// Nothing was appended: the disk of the leader or of a needed follower is full.
+    /// Nothing was appended, because a disk is full: the leader's, or that of a follower needed for a majority.
     NoRoom,
     /// The result is unknown: the records may be committed already, may be committed later, or may never be committed.
     Unknown,
@@ -205,8 +205,8 @@ impl PendingBatch {
             .any(|(_, submission)| submission.is_followed)
     }
 
-    /// Returns how many of the `all` in-flight slots this batch occupies. A large batch takes several or all slots, so
-    /// that heartbeats do not queue behind too much data.
+    /// Returns how many in-flight slots this batch occupies. `all` is the total number of slots. A large batch takes
+    /// several slots, so that heartbeats do not queue behind too much data.
     fn slots(&self, all: usize) -> u32 {
         let slots = (self.bytes / (2 * BATCH_BYTES) * 2).clamp(1, all);
         u32::try_from(slots).unwrap_or(1)
@@ -223,9 +223,9 @@ impl PendingBatch {
             .all(|(_, submission)| submission.reply.is_closed())
     }
 
-    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock, and
-    /// `format` the applied log format, which every member reads. If the format switches before the batch is appended,
-    /// the batch keeps the older encoding.
+    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock. `format`
+    /// is the log format of the applied state, so every member can read the result. If the format changes before the
+    /// batch is appended, the batch keeps the older encoding.
     fn encode(&mut self, clock_ms: u64, format: u32) -> Bytes {
         let records = std::mem::take(&mut self.records);
         Batch { clock_ms, records }.encode_for(format)
@@ -267,18 +267,18 @@ pub(crate) struct Forward {
     pub submission: Submission,
 }
 
-/// The senders of the publish queues.
+/// The sending ends of the channels that carry submissions.
 #[derive(Clone)]
 pub(crate) struct Publisher {
-    /// The queue of the [`Batcher`] for this node's clients.
+    /// The [`Batcher`]'s queue for the submissions of this node's own clients.
     own: mpsc::Sender<Submission>,
-    /// The queue of the [`Batcher`] for followers.
+    /// The [`Batcher`]'s queue for the submissions that followers have forwarded.
     of_followers: mpsc::Sender<Submission>,
     /// The queue of the [`Forwarder`].
     to_leader: mpsc::Sender<Forward>,
 }
 
-/// The receivers of the publish queues, for the tasks of [`Batcher`] and [`Forwarder`].
+/// The receiving ends of the channels that carry submissions. The tasks of [`Batcher`] and [`Forwarder`] read them.
 pub(crate) struct Queues {
     own: mpsc::Receiver<Submission>,
     of_followers: mpsc::Receiver<Submission>,

@@ -44,7 +44,7 @@ impl State {
         self.format.limits
     }
 
-    /// Returns the maximum number of NATS consumers, which in log format 3 includes the groups.
+    /// Returns the maximum number of NATS consumers. From log format 3 on, groups count towards this limit too.
     pub fn max_consumers(&self) -> usize {
         if self.format.at_least(3) {
             MAX_CONSUMERS

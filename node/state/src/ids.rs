@@ -27,7 +27,7 @@ use crate::{
 pub struct Ids {
     pub window: DedupWindow,
     pub(crate) long: LongIds,
-    /// The number of ids that the growing index segment has added to the window.
+    /// The number of ids added to the dedup window since the last index segment was sealed.
     added: usize,
 }
 
@@ -76,7 +76,7 @@ impl Ids {
     }
 
     /// Returns what to save with the index segment that is being sealed:
-    /// `(new ids of the window, changes to the long ids)`.
+    /// `(ids added to the dedup window, changes to the ids of streams with a longer window)`.
     pub(crate) fn seal(&mut self) -> (Vec<Remembered>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));
         (added.collect(), self.long.by_age.take_changes())

@@ -41,7 +41,7 @@ struct Span {
     count: u32,
     /// The total size of the bodies.
     bytes: u32,
-    /// The replicated clock when the last record was stored.
+    /// When the last record was stored, by the replicated clock.
     clock_ms: u64,
     /// The first log index of the index segment to which the records were first written.
     segment: u64,
@@ -57,22 +57,22 @@ pub struct Topic {
     pub log_start_offset: u64,
     /// The index of the last log entry with a record of the topic.
     pub last_log_index: u64,
-    /// The log entry at which the topic's offsets began at 1. Always 0 in log format 1. Earlier entries with this topic
-    /// name belong to a deleted topic.
+    /// The index of the log entry that created this topic, with offsets starting at 1. Earlier entries with the same
+    /// topic name belong to a deleted topic. Always 0 in log format 1.
     pub created_index: u64,
     /// The records that have no row in the table, oldest first.
     spans: VecDeque<Span>,
     span_records: u64,
     span_bytes: u64,
-    /// The positions of the topic's records in the sealed index segments: one `SegmentRange` for each segment that has
-    /// any, oldest first.
+    /// Where the topic's records are in the sealed index segments, oldest first. Each segment that holds records of
+    /// this topic has one `SegmentRange`.
     segment_ranges: Vec<SegmentRange>,
-    /// The positions of the topic's records in the growing index segment: one `Run` for each log entry that has any,
-    /// oldest first.
+    /// Where the topic's records are in the growing index segment, oldest first. Each log entry that holds records of
+    /// this topic has one `Run`.
     runs: Vec<Run>,
     rare: Option<Box<Rare>>,
     has_settings: bool,
-    /// Whether the topic changed in the growing segment.
+    /// Whether the topic has changed since the last index segment was sealed.
     pub(super) is_changed: bool,
 }
 
@@ -87,12 +87,11 @@ struct Rare {
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// The part of the cluster's downtime that does not count towards the age of this topic's records. It is the total
-    /// downtime at the moment when the topic began to measure ages by cluster time. `None` if the topic does not use
-    /// cluster time.
+    /// The cluster's total downtime at the moment when this topic began to measure ages by cluster time. Only later
+    /// downtime adds to the age of the topic's records. `None` if the topic does not use cluster time.
     ///
-    /// The topic's clock is the replicated clock plus the rest of the downtime. An import makes this value negative, so
-    /// that records can be older than the cluster.
+    /// So the topic's clock is `replicated clock + total downtime - uncounted_ms`. An import makes this value negative,
+    /// so that records can be older than the cluster.
     uncounted_ms: Option<i64>,
 }
 
@@ -136,7 +135,7 @@ impl Topic {
         self.deleted_ms().is_none()
     }
 
-    /// Returns the replicated clock when the topic was deleted.
+    /// Returns the time of the topic's deletion, by the replicated clock.
     pub(super) fn deleted_ms(&self) -> Option<u64> {
         self.rare.as_ref()?.deleted_ms
     }
@@ -167,8 +166,8 @@ impl Topic {
         self.log_start_offset + self.records() <= self.high_watermark
     }
 
-    /// Returns whether the record at `offset` is still stored. `log_index` is the record's address, which rules out
-    /// records of a deleted topic with the same name.
+    /// Returns whether the record at `offset` is still stored. `log_index` is the entry to which the record was first
+    /// written. A record from before this topic's creation belongs to a deleted topic with the same name.
     pub fn holds(&self, offset: u64, log_index: u64) -> bool {
         log_index >= self.created_index && self.next_stored(offset) == Some(offset)
     }

@@ -20,13 +20,13 @@ const NAMED_KEYS: usize = 3;
 pub(crate) struct Comparison {
     /// The keys whose values differ, at most `STATUS_DIFFERENCES`. Retention and limits come first.
     pub differences: Vec<Difference>,
-    /// The keys for which this node is the outlier: another value is used by at least as many members as this node's
-    /// value.
+    /// The configuration keys on which this node is an outlier. For each key, some other value is at least as common
+    /// among the members as this node's value.
     pub own_keys: Vec<String>,
 }
 
 impl Comparison {
-    /// Compares the files of the members, each with its name. `own` is the name of this node.
+    /// Compares the members' configuration files. `members` is keyed by node name, and `own` is the name of this node.
     pub(crate) fn of(members: &BTreeMap<&str, Option<&FileSummary>>, own: &str) -> Self {
         let mut comparison = Self::default();
         let files: Vec<_> = members
@@ -38,7 +38,8 @@ impl Comparison {
         }
         let keys: BTreeSet<&String> = files.iter().flat_map(|(_, file)| file.keys.keys()).collect();
         for key in &keys {
-            // Report a missing user once, and not again for each of the user's rights.
+            // Compare a nested key only among the files that have its parent key. So a missing user is reported once,
+            // and not again for each of the user's rights.
             let parent = key.rsplit_once('.').map(|(parent, _)| parent.to_owned());
             let parent = parent.filter(|parent| keys.contains(parent));
             let mut values: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();

@@ -1,8 +1,8 @@
-//! Caches the log entries that a reader has only partly used, because the next key or job is often in the same entry.
-//! The positions of an entry's records take less memory, so they stay cached longer. An entry with many topics is
-//! cached for the readers of its other topics.
+//! Caches log entries and chunks, so that workers that take a backlog job by job read each from the disk only once.
 //!
-//! So workers that take a backlog job by job read each entry and each chunk from the disk once.
+//! An entry is cached if a reader has used only part of it, because the next key or job is often in the same entry. An
+//! entry with many topics is cached for the readers of the other topics. The positions of an entry's records stay
+//! cached longer than the entry itself, because they take less memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -17,15 +17,16 @@ use wiber_state::{Directory, EntryNote, Outline, Pieces, Selection};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
-/// A cache also drops values of this age. Otherwise rare reads would let the node's memory grow for hours.
+/// Maximum age of a cached value. Without this limit, even infrequent reads would make the node's memory grow for
+/// hours.
 const MAX_AGE: Duration = Duration::from_mins(1);
 /// The memory overhead of one cached value, assuming the longest possible topic name.
 const OVERHEAD_BYTES: usize = 512;
 
 /// Offsets are divided into blocks of this size. Readers of the same block read from the disk one at a time.
 const NEIGHBOURS: u64 = 256;
-/// How many offsets a lookup searches backwards for the start of a cached entry. This is usually enough, because an
-/// entry rarely has more records of one topic.
+/// How many offsets a lookup searches backwards for the start of a cached entry. A log entry rarely has more than this
+/// many records of one topic.
 const REACH: u64 = 4_096;
 
 /// A cache key: `(log index, topic, first offset of a piece of the entry)`. The offset is `None` for a whole entry.
@@ -35,7 +36,8 @@ pub(crate) struct Outlines {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
-    /// Maps `(topic, log index of the topic's creation, first offset)` to the log index of a whole entry in `records`.
+    /// Finds a cached entry by its first offset. The key is `(topic, log index of the topic's creation, first offset)`.
+    /// The value is the log index of an entry that is cached whole in `records`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
     directories: Cache<u64, Directory>,
     turns: [Semaphore; 64],

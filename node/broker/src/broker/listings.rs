@@ -19,7 +19,8 @@ use wiber_state::{Consumer, Key, State, Topic};
 use super::Broker;
 use crate::{platform::pauses::share_thread, read::topics::NAMES_PER_LOCK, replica::Replica};
 
-/// Maximum number of records that a report reads to learn their publish times. Further times are left out.
+/// Maximum number of records that a report reads to get their publish times. The report omits the times of any further
+/// records.
 const MAX_TIMES: usize = 16;
 
 fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
@@ -32,7 +33,7 @@ fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
 }
 
 impl Broker {
-    /// Describes the groups of `topic`, or of all topics. `adjust` can change each line.
+    /// Returns a summary of each group of `topic`, or of all topics. The callback `adjust` can modify each `GroupLine`.
     async fn summaries(
         &self,
         replica: &Replica,
@@ -46,8 +47,8 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                // If a group with sleeping jobs has not been assessed yet, send a default `progress`. Without one,
-                // clients use the group's lag, which counts sleeping jobs as waiting.
+                // If a group has sleeping jobs and its progress is not computed yet, send a default `progress`. Without
+                // this field, clients fall back to the group's lag, which wrongly counts sleeping jobs as waiting.
                 progress: findings
                     .progress(line)
                     .or_else(|| consumer.filter(|of| of.sleeping() > 0).map(|_| Box::default())),
@@ -229,8 +230,8 @@ fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<
     topics.last().map(|&(name, _)| name.clone())
 }
 
-/// Returns the offsets whose publish times go into [`TopicGroups::times`]: the offsets 1, 10, 100, … before the topic's
-/// end, the topic's start, and the position of each group.
+/// Returns the offsets whose publish times go into [`TopicGroups::times`]. These are the topic's start, each group's
+/// position, and samples at distances of 1, 10, 100, … from the topic's end.
 fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
     if report.groups.is_empty() {
         return Vec::new();

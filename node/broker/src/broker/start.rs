@@ -63,7 +63,7 @@ pub struct Start {
     pub pinned_log_format: Option<u32>,
     pub timings: &'static Timings,
     pub own: Member,
-    /// Warnings from the start of the process, for `/status`.
+    /// The warnings that arose while the process started. `/status` shows them.
     pub warnings: Vec<String>,
     pub form_without: Vec<String>,
     /// Whether a node without data may only join an existing cluster, and never forms a new one.

@@ -52,8 +52,8 @@ impl MemoryBudget {
         self.publishes.clone().acquire_many_owned(units).await.ok()
     }
 
-    /// Waits for a permit to receive a large line, body or batch, whose messages have up to `message_bytes`. Returns `None` only
-    /// if the node stops.
+    /// Waits for a permit to receive a large line, body or batch. `message_bytes` is the maximum size of one message.
+    /// Returns `None` only if the node stops.
     pub async fn for_large_input(&self, message_bytes: usize) -> Option<MemoryPermit> {
         let permits = message_bytes.div_ceil(MAX_BODY_BYTES).clamp(1, LARGE_INPUTS);
         let permits = u32::try_from(permits).ok()?;
@@ -111,7 +111,7 @@ impl OrderPermit {
         self.own_bytes = bytes;
     }
 
-    /// Returns whether all order buffers together exceed their limit.
+    /// Returns whether the reorder buffers of all subscriptions together exceed their memory limit.
     pub fn is_exceeded(&self) -> bool {
         self.all.load(Ordering::Relaxed) > self.max_bytes
     }

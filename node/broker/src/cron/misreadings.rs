@@ -20,11 +20,11 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// A step such as `*/45` restarts in each cycle, so it can run more often than a true interval. It gets a warning if
-/// its runs exceed this percentage of the interval's runs.
+/// The warning threshold for a step such as `*/45`. A step restarts in each cycle, so it can run more often than a true
+/// interval of that length. 110 allows 10% more runs without a warning.
 const MOST_RUNS_PERCENT: usize = 110;
 
-/// Returns the warning for an expression of one of Wiber's schedules, if it needs one.
+/// Returns a warning if a schedule's cron `expression` probably does not do what its author meant.
 pub(crate) fn misreading(expression: &str) -> Option<String> {
     let cron = Cron::parse(expression.trim(), TimeZone::utc().into(), Dialect::Debian).ok()?;
     let mut words = words_of(expression.trim(), Dialect::Debian).ok()?;

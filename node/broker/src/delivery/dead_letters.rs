@@ -65,7 +65,8 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    // On a full disk, write only the letters of queues. One letter of another group would get the whole commit refused.
+    // On a full disk, write only the dead letters of queues. A dead letter of any other group would be refused, and the
+    // whole commit with it.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(LETTERS_AT_ONCE)
@@ -81,7 +82,8 @@ async fn write_dead_letters(
     due: Vec<(Key, DueLetter)>,
 ) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    // Use half the budget, because the last letter may exceed the limit, and a full disk accepts all letters or none.
+    // Use only half of the disk budget, because the last dead letter may overshoot `most_bytes`. A commit that exceeds
+    // the budget is refused as a whole.
     let most_bytes = (replica.disk_space.budget(Purpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
     for (key, due_letter) in due {
         if bytes >= most_bytes {
@@ -93,7 +95,7 @@ async fn write_dead_letters(
                 records.push(record);
                 keys.push(key);
             }
-            // The read has logged its failure. The other dead letters go ahead.
+            // The failed read has already logged its error. Continue with the other dead letters.
             Err(FetchError::Io(_)) => failed.push(key),
             Err(error) => {
                 tracing::error!(target: "storage", "cannot move offset {} of {} to the dead-letter topic: {error}", due_letter.offset, key.topic);

@@ -15,7 +15,7 @@ pub(super) const PAGE_RECORDS: usize = 1_024;
 /// After a failed read, this many records are tried one by one.
 const SINGLE_READS: usize = 64;
 
-/// A record, `None` for a deleted one, or the reason why this node cannot read it.
+/// The result of loading one record: `Ok(None)` if the record was deleted, or an error if this node cannot read it.
 pub(crate) type Loaded = io::Result<Option<Committed>>;
 
 impl Replica {

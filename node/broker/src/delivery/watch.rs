@@ -19,13 +19,13 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_millis(50);
-/// How often a node with members checks that it keeps up.
+/// How often a node that serves group members checks that it keeps up with the leader.
 const STANDING_PERIOD: Duration = Duration::from_millis(500);
 
 /// On a full disk, the leader removes a holder this long before its deadline, and refunds the holder's attempts.
 const EXCUSE_AHEAD_MS: u64 = 250;
 
-/// Returns how long a node may be silent or behind before the leader removes its group members.
+/// Returns how long a node may be silent or lagging before the leader removes the group members connected to that node.
 fn patience(replica: &Replica) -> Duration {
     replica.timings.election_timeout_max * 4
 }
@@ -40,7 +40,7 @@ struct Watched {
 
 type Lagging = BTreeMap<Arc<str>, Watched>;
 
-/// Regularly removes the group members that no connection serves. Runs forever. `node` is the name of this node.
+/// Regularly removes the group members that have no working connection. Runs forever. `node` is the name of this node.
 pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     let (mut applied, mut lagging) = (replica.watermarks.applied(), Lagging::new());
     loop {
@@ -112,8 +112,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
         .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    // Declare other nodes lost only if a majority has recently confirmed this leader. A frozen or isolated leader would
-    // propose to remove the members of all other nodes, and the next leader would commit these removals.
+    // Declare other nodes lost only if a majority has recently confirmed this leader. To a frozen or isolated leader,
+    // all other nodes look lost. It would propose to remove their group members, and the next leader would commit that.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
@@ -161,10 +161,11 @@ fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging:
     has_ended || silence.max(now - lag.1) > patience(replica)
 }
 
-/// Ends this node's memberships when it has not been able to keep up for a while. Runs forever.
+/// Disconnects this node's group members if the node has not kept up with the leader for a while. Runs forever.
 pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
-    // An election can take half of `patience`. Wait longer, so that an ordinary election ends no memberships.
+    // An election can take half of `patience`. Wait longer than that, so that an ordinary election does not disconnect
+    // this node's group members.
     let longest = patience(&replica) * 3 / 4;
     loop {
         replica.await_period(STANDING_PERIOD).await;

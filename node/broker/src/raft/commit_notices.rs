@@ -2,10 +2,10 @@
 //!
 //! After each commit, the engine sends every follower a *notice*: an append without entries, with the new commit index.
 //! Every other append carries that index, too. While appends follow each other closely, the notices double the number
-//! of RPCs and tell the followers little. So they wait, and the next append replaces them.
+//! of RPCs and tell the followers little. So a notice is delayed briefly, and dropped if an append follows.
 //!
 //! Sometimes the next append depends on the notice, for example if a follower's subscriber answers each message. Then
-//! waiting only costs time, and so it is tried less and less often.
+//! the delay only adds latency, so notices are delayed less and less often.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 /// Maximum time that a notice waits. The timer may add another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// Notices are delayed once this many in a row were closely followed by an append. If delaying then saves fewer than
-/// this many notices, the required streak doubles, up to [`LONGEST_STREAK`].
+/// Delaying starts after this many consecutive commit notices were each closely followed by an append. If the delays
+/// then save fewer than `SHORTEST_STREAK` notices, the required streak doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 

@@ -28,8 +28,8 @@ use super::{
 };
 use crate::timings::Timings;
 
-/// Timeout for the snapshot in [`Raft::purge`]. After the timeout, the old log entries are kept until retention deletes
-/// records again.
+/// How long [`Raft::purge`] waits for its snapshot. On a timeout, the old log entries stay until the next time that
+/// retention deletes records.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
@@ -143,7 +143,8 @@ impl Raft {
     }
 
     /// Changes the addresses of members. Returns once the change is committed. Fails if the membership has changed
-    /// since the caller read `known`. Otherwise the engine would add a member again that was removed in the meantime.
+    /// since the caller read `known`. Without that check, the engine could re-add a member that was removed in the
+    /// meantime.
     pub(crate) async fn set_addresses(
         &self,
         members: BTreeMap<RaftId, Member>,
@@ -171,7 +172,8 @@ impl Raft {
     /// entries as stored. Does nothing if this node does not lead.
     pub(crate) async fn allow_lost_entries(&self, follower: RaftId) -> Result<(), EngineError> {
         let told = self.0.trigger().allow_next_revert(&follower.0, true).await;
-        // The inner error means that this node is not the leader, or that the follower was just removed.
+        // Ignore the inner error. It only means that this node is not the leader, or that the follower was just
+        // removed.
         told.map(drop).map_err(EngineError::new)
     }
 
@@ -252,8 +254,8 @@ impl Raft {
         if snapshot != Some(at.index) {
             return Ok(());
         }
-        // Ask for one entry more, because the engine ignores a repeated index. This is safe, because the engine clamps
-        // the index to the end of its snapshot.
+        // Request `at.index + 1`, because the engine ignores a purge request for an index that was requested before. No
+        // extra entry is purged, because the engine clamps the index to the end of its snapshot.
         let purged = self.0.trigger().purge_log(at.index + 1).await;
         purged.map_err(EngineError::new)
     }

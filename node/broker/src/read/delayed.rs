@@ -1,4 +1,5 @@
-//! Reads delayed records. They have no offsets, so they are found by the places at which they were first written.
+//! Reads delayed records. A delayed record has no offset, so it is found by the log position where it was first
+//! written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +10,8 @@ use wiber_protocol::record::{Batch, Extras, Origin, Record};
 
 use super::live::LiveReader;
 
-/// Reads the delayed records at `due`, and returns the copies that must be published to release them. Blocks.
+/// Reads the delayed records whose log positions are listed in `due`. Returns the copies that must be published to
+/// release these records. Blocks on the disk.
 pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
     let mut found = BTreeMap::new();
@@ -36,7 +38,7 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
                 releases: Some(origin),
                 ..record.extras().clone()
             };
-            // The body is copied, because it would keep its whole log entry in memory.
+            // Copy the body, because a slice would keep the whole log entry in memory.
             let body = record.body.to_vec().into();
             found.insert(
                 origin,
@@ -48,8 +50,8 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
                 },
             );
         }
-        // Remove `first` even if the read did not find it, or the loop would never end. This happens if the record was
-        // cancelled, because reading a chunk omits cancelled records.
+        // Remove `first` even if the read did not find it, or the loop would never end. A cancelled record is not
+        // found, because reading a chunk omits cancelled records.
         unread.remove(&first);
     }
     Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())

@@ -17,7 +17,8 @@ pub(crate) enum Finding {
 }
 
 impl Replica {
-    /// Asks the leader for a read index, and waits a moment until this node has applied that entry.
+    /// Checks whether this node keeps up: asks the leader for a read index, and waits briefly for this node to apply
+    /// that entry.
     pub(crate) async fn check_standing(&self) -> Finding {
         if self.out_of_service().is_some() {
             return Finding::Undecided;
@@ -29,8 +30,8 @@ impl Replica {
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
-            // A follower with a full disk counts as behind even if it has all entries right now, because it cannot keep
-            // up. It accepts new records only occasionally, together with a retention entry that follows them.
+            // A follower with a full disk cannot keep up, so it counts as behind even if it has all entries right now.
+            // Such a follower accepts new records only when a retention entry follows them.
             if self.disk_space.is_left_behind_by(id) {
                 return Finding::Behind(leader, DISK_FULL);
             }

@@ -18,7 +18,8 @@ use crate::{
 const STEP: usize = 4_096;
 
 impl Replica {
-    /// Calls `visit` with each key that the selector's filters match. Returns the number of steps.
+    /// Calls `visit` with each key that the selector's filters match. The scan runs in steps of at most `STEP` keys,
+    /// and returns how many steps it took.
     pub(crate) async fn visit_subjects(
         &self,
         selector: Selector<'_>,
@@ -65,7 +66,7 @@ impl Replica {
         steps
     }
 
-    /// Watches for new messages with these subjects, and for requests that change the stream or this consumer.
+    /// Watches for new messages whose subjects match `filters`, and for requests that change `consumer` or its stream.
     pub(crate) fn watch_subjects(&self, consumer: &Key, filters: &[Pattern]) -> PatternWatch {
         let subjects = filters
             .iter()
@@ -80,7 +81,8 @@ impl Replica {
         )
     }
 
-    /// Counts the wanted messages from the offset `from` on. Also returns whether that took several steps.
+    /// Counts the messages at or after the offset `from` that match `selector`. Returns
+    /// `(count, whether counting took several steps)`.
     pub(crate) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
         let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
             let stored = topic.count(from..u64::MAX);
@@ -116,7 +118,8 @@ impl Replica {
         (count, steps > 0)
     }
 
-    /// Returns whether a scan of one `STEP` from the offset `from` finds a message that `selector` matches.
+    /// Returns whether a message that matches `selector` is at or shortly after the offset `from`. `STEP` bounds the
+    /// scan.
     pub(crate) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.in_topic(selector.stream, |topic| {
             selector
@@ -126,7 +129,7 @@ impl Replica {
         })
     }
 
-    /// Returns the offset of the newest wanted message.
+    /// Returns the offset of the newest message that matches `selector`.
     pub(crate) async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
         if selector.filters.is_empty() {
             return self.in_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
@@ -139,7 +142,7 @@ impl Replica {
         last
     }
 
-    /// Returns the offset of the first wanted message from the offset `from` on.
+    /// Returns the offset of the first message at or after `from` that matches `selector`.
     pub(crate) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
         let step = selector.visits(STEP);
         loop {

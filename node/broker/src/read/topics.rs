@@ -1,4 +1,4 @@
-//! Visits the topics by name.
+//! Lists and searches the topics in the order of their names.
 
 use std::{ops::Bound, sync::Arc};
 

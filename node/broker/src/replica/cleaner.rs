@@ -7,12 +7,14 @@ use tokio::sync::Semaphore;
 
 /// The state that the cleaning task shares with the node's other tasks.
 pub(crate) struct Cleaner {
-    /// Cleaning holds this permit from reading a chunk's records until the chunk is committed. If an erasure came in between,
-    /// the chunk would put copies of deleted records after the erasure's entry, where they would survive.
+    /// Keeps cleaning and erasures from overlapping. Cleaning holds this permit from the moment it reads a chunk's
+    /// records until the chunk is committed. An erasure in between would miss the chunk, whose copies of deleted
+    /// records would land later in the log and survive.
     pub copy_turn: Semaphore,
     /// The log index of a cancelled erasure. Kept here when the log's format is too old to record the cancellation.
     pub cancelled: AtomicU64,
-    /// The message that explains why cleaning is paused. Set only while cleaning is awaited and lacks disk space.
+    /// The message that explains why cleaning is paused. Set only while cleaning is needed but has too little disk
+    /// space to run.
     pub obstacle: Mutex<Option<String>>,
 }
 

@@ -14,8 +14,8 @@ impl Replica {
         self.log.committed()
     }
 
-    /// Returns the index of the first entry that recovery removed from the log's end. `None` once no acknowledged entry
-    /// can be missing.
+    /// Returns the index of the first entry that recovery truncated from the log's end. Returns `None` once it is
+    /// certain that the log lacks no acknowledged entry.
     pub fn tail_in_doubt(&self) -> Option<u64> {
         self.log.tail_in_doubt()
     }

@@ -23,8 +23,8 @@ impl Series {
         (self.last - self.first).clamp(SHORTEST_DELAY, LONGEST_DELAY)
     }
 
-    /// Returns whether the series of failures goes on. It ends when the last failed job has had time for its next try, and no
-    /// further read has failed.
+    /// Returns whether the series of failures is still ongoing. A series ends if no read fails for long enough that the
+    /// last failed job could have been retried.
     fn lasts(&self) -> bool {
         self.last.elapsed() < 2 * self.delay() + SHORTEST_DELAY
     }

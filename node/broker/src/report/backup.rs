@@ -83,7 +83,7 @@ pub(crate) async fn send(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    // The log has all entries after the snapshot, and keeps them as long as `running` counts this backup.
+    // The log has all entries after the snapshot. The guard `running` keeps them from being deleted during this backup.
     let prepared = runtime::blocking(move || begin(&replica, cluster_id)).await;
     let ((first, last), mut encoder, begin) = prepared.flatten()?;
     Ok(try_stream! {
@@ -109,8 +109,8 @@ pub(crate) async fn send(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Choose the last index only after reading the snapshot. The backup then includes the chunks into which cleaning
-    // has copied the records from before the cut.
+    // Read the snapshot first, and only then choose the last index. Cleaning has copied the records before the
+    // snapshot's cut into chunks, and this order ensures that the backup includes those chunks.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,

@@ -9,21 +9,22 @@ use wiber_state::Streams;
 
 use super::{Forbidden, Rights, TopicRight};
 
-/// The subject of a request that concerns a whole stream.
+/// The subject that the rights check uses when a request concerns a whole stream.
 const ALL_SUBJECTS: &str = ">";
 
 /// The subjects that a request reads or changes.
 #[derive(Clone, Copy)]
 pub struct SubjectUse<'a> {
     pub right: TopicRight,
-    /// A topic. For a subscription, also a pattern of topics.
+    /// The topic's name. A subscription may give a pattern of topic names instead.
     pub topic: &'a str,
     /// A subject, or a pattern of subjects.
     pub subject: &'a str,
 }
 
 impl<'a> SubjectUse<'a> {
-    /// Describes a publish. A message without a key has the topic's name as its subject.
+    /// Describes a publish for the rights check. The subject is the message's key, or the topic's name if there is no
+    /// key.
     pub fn publish(topic: &'a str, key: Option<&'a str>) -> Self {
         Self {
             right: TopicRight::Publish,
@@ -56,13 +57,15 @@ impl<'a> SubjectUse<'a> {
             && matches!(self.topic.split('.').next(), Some("dead" | "*" | ">"))
     }
 
-    /// Returns whether an indirect request reaches the records of `stream`.
+    /// Returns whether this request can read records of `stream` through a wildcard or a dead-letter topic. See
+    /// `is_indirect`.
     fn reaches(&self, stream: &str) -> bool {
         let mut parts = self.topic.split('.').skip(1).skip_while(|part| *part == "dead");
         match (parts.next(), parts.next()) {
             (None, _) => self.topic != "dead" || stream == "dead",
             (Some(">"), _) | (Some("*"), Some(_)) => true,
-            // Also accept a shortened stream name: a long dead-letter topic contains only `<start of name>~<hash>`.
+            // Also accept a shortened stream name. If a dead-letter topic's name would be too long, the stream's name
+            // in it is replaced by `<start of name>~<hash>`.
             (Some(name), Some(_)) => {
                 name == stream
                     || name
@@ -74,8 +77,8 @@ impl<'a> SubjectUse<'a> {
     }
 }
 
-/// Returns whether the pattern `granted` can limit a user to some subjects of `stream`. Patterns for inboxes never do,
-/// nor do patterns that match the stream's name.
+/// Returns whether the pattern `granted` can limit a user to some subjects of `stream`. False for a pattern of NATS
+/// reply inboxes, and for a pattern that matches the stream's name.
 fn can_limit(granted: &Pattern, stream: &str) -> bool {
     let is_inbox = matches!(granted.as_str().split('.').next(), Some("_inbox" | "_INBOX"));
     !is_inbox && !granted.matches(stream)
@@ -96,8 +99,8 @@ impl Rights {
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
     }
 
-    /// Fails if `used` touches subjects of a stream that the user is not granted. The caller must check the right for
-    /// the topic itself.
+    /// Fails if the request `used` involves a stream subject for which the user has no right. Does not check the right
+    /// for the topic's name; the caller must do that.
     pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {
@@ -108,7 +111,8 @@ impl Rights {
         stream.map_or(Ok(()), |stream| check(used.topic, &stream.definition.subjects))
     }
 
-    /// Like [`Self::check_subjects`], for the stream `used.topic`, whose subjects are `defined`.
+    /// Like [`Self::check_subjects`], for the single stream `used.topic`. The parameter `defined` lists that stream's
+    /// subjects.
     pub(crate) fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), Forbidden> {
         let Self::Of(client) = self else {
             return Ok(());

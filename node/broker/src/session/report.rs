@@ -169,8 +169,8 @@ impl Report {
         Ok(broker.group_list(&*broker.serving()?, filter).await)
     }
 
-    /// Describes the groups of a topic, or only `group` with its members and events. A key is part of a message, so only
-    /// a user who may read the topic learns which keys are parked or locked.
+    /// Describes all groups of a topic. If `group` is given, describes only that group, including its members and
+    /// events. Parked and locked keys are hidden unless the user may read the topic, because keys are message data.
     pub async fn topic_groups(&self, topic: &str, group: Option<&str>) -> Result<TopicGroups, Unavailable> {
         let broker = &self.0.broker;
         let mut report = broker.topic_groups(&*broker.serving()?, topic, group).await;

@@ -1,4 +1,4 @@
-//! Reads the steps and the children of a job, and sends it signals. `writing/steps.rs` has the requests of its handler.
+//! Reads a job's steps and children, and sends signals to a job. Writes by the job's handler are in `writing/steps.rs`.
 //!
 //! All reads are strong. A stale read could miss a finished step, and the worker would then run that step again.
 
@@ -38,8 +38,8 @@ fn expired(expiry: Expiry) -> GroupRefusal {
 }
 
 impl Session {
-    /// Finds the job that `of` names, and calls `read` with its serial. If `of` is a receipt, the receipt's check and
-    /// `read` share one lock of the state, so the job cannot be deleted in between.
+    /// Looks up the job given by the parameter `of`, and calls `read` with the job's serial. If `of` is a receipt, it
+    /// is checked under the same state lock as `read`, so the job cannot be deleted in between.
     async fn read_job<T>(
         &self,
         queue: &str,
@@ -141,7 +141,8 @@ impl Session {
         }
         let _room = account.room_for_answer(0).await;
         for (queue, children) in by_queue {
-            // A user who may only publish sees the results of their own jobs only. Waiting for a job has the same rule.
+            // A user who may publish but not read sees only the results of their own jobs. The same rule applies when a
+            // user waits for a job.
             let of_others = match self
                 .right_or_ownership(SubjectUse::read(&queue, None), true)
                 .await

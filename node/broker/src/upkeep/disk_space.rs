@@ -2,8 +2,8 @@
 //!
 //! Cleaning must copy the live records of a file before it can delete the file. So each node reserves the space for the
 //! largest such copy, called a *step*, assuming that all records are live. A node that cannot reserve this space
-//! refuses messages. On a small disk the leader seals log files and index segments early and at the same entry, which
-//! keeps the step small.
+//! refuses messages. On a small disk, the leader keeps steps small: it writes seals, which end the current log file and
+//! index segment early.
 
 pub(crate) mod forecast;
 pub(crate) mod members;
@@ -28,17 +28,17 @@ use crate::{
     write::disk_space::{DiskSpace, PERIOD},
 };
 
-/// An upper bound for the size of the two log entries that deliver and acknowledge one message, without the names of its
-/// stream and its consumer.
+/// An upper bound for the size of the two log entries that deliver and acknowledge one message. The names of the stream
+/// and the consumer are not included.
 const CONSUMING_BYTES: u64 = 384;
 /// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
 /// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
-/// Maximum number of topics that are searched for delayed jobs. Space for the jobs of other topics is reserved when they
-/// become due.
+/// Maximum number of topics whose delayed jobs count towards the disk reserve. In further topics, a delayed job counts
+/// only once it is due.
 const DELAYING_TOPICS: usize = 1_024;
-/// The maximum space that is reserved for working off queues. A larger queue relies on cleaning, which can free space
-/// long before this reserve runs out.
+/// The maximum disk space reserved so that workers can drain the queues on a full disk. A larger backlog relies on
+/// cleaning, which can free the space of done jobs long before this reserve runs out.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
 /// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
@@ -46,7 +46,8 @@ const COPY_OVERHEAD_BYTES: u64 = 8;
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
 const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
-/// Returns the space that it takes to deliver and acknowledge all messages of the work queues one by one.
+/// Returns the disk space needed to drain all work queues, assuming that each message is delivered and acknowledged
+/// separately.
 fn consuming_bytes(state: &State) -> u64 {
     let queues = state
         .streams
@@ -94,8 +95,8 @@ fn reserve_for_cleaning(replica: &Replica) {
         let records = state.topics.totals().records + notes + state.delayed.count();
         (largest_step(segments, &files), records)
     };
-    // While the disk has plenty of room, cap the space reserved for the overhead of copies. The reserve moves to each
-    // new log file, which is slow if the reserve is large.
+    // Records grow slightly when cleaning copies them. While the disk has plenty of room, cap the space reserved for
+    // that growth: the reserve is moved to each new log file, and moving a large reserve is slow.
     let (room_bytes, mut overhead) = (space.report().room_bytes(), records * COPY_OVERHEAD_BYTES);
     if !space.is_scarce(room_bytes.saturating_sub(overhead)) {
         overhead = overhead.min(4 * space.log.reserve_bytes());
@@ -137,8 +138,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
 }
 
 impl DiskSpace {
-    /// Returns whether `room_bytes` is below 64 times the log's fixed reserve (1 GiB in all). With so little room, log
-    /// files must be small, so that cleaning can copy one.
+    /// Returns whether disk space is scarce: `room_bytes` is below 1 GiB, which is 64 times the log's fixed reserve.
+    /// Log files must then be small, so that cleaning has the space to copy a whole file.
     fn is_scarce(&self, room_bytes: u64) -> bool {
         room_bytes < 64 * self.log.reserve_bytes()
     }
@@ -150,7 +151,8 @@ impl DiskSpace {
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
         let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
         let capacity_bytes = scarce.map(|report| report.capacity_bytes).min()?;
-        // Use at least 1/256 of the log, so that one member's tiny disk cannot split a large log into countless files.
+        // Make a step at least 1/256 of the log's size. Otherwise one member's tiny disk could cause a large log to be
+        // split into countless files.
         let step = (capacity_bytes / 32).max(own.log_bytes / 256);
         Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
     }
@@ -165,7 +167,7 @@ impl DiskSpace {
         }
     }
 
-    /// Notes an attempt to end the newest file.
+    /// Records an attempt to seal the newest log file, by saving that file's first index and current size.
     pub(crate) fn note_seal(&self) {
         *self.sealed_at.lock() = self.log.segments().pop().unwrap_or_default();
     }
@@ -178,14 +180,14 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // Older formats cannot seal an index segment, so only start a new log file. With small files, a cut frees
-        // nearly all of a segment's space.
+        // Older log formats have no seal entry, so only start a new log file. A cut deletes whole files, so small files
+        // let it free nearly all the log that an index segment covers.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
         space.note_seal();
-        // Do not wait for the commit, because this task must keep adjusting the reserve. If the entry is lost, the next seal
-        // ends the file.
+        // Do not wait for the commit, because this task must keep adjusting the reserve. If this seal is lost, a later
+        // seal ends the log file instead.
         drop(replica.raft.propose(Upkeep::Seal.into(), term).await);
     }
 }
@@ -228,8 +230,8 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // On a full disk, never lower the estimated snapshot size. A cut writes a snapshot of an earlier state. While a
-        // queue drains, that state is larger than the present one.
+        // On a full disk, never lower the estimated snapshot size. The snapshot that a cut writes describes an earlier
+        // state, and while a queue drains, that state is larger than the present one.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -19,7 +19,8 @@ use crate::rpc::link::Link;
 const MAX_KEPT: usize = 128;
 /// Only this many records of a batch are compared with the requests.
 const COMPARED_RECORDS: usize = 32;
-/// An expired request is remembered this long, so that its node learns that it was not appended.
+/// How long the leader remembers an expired request. During this time, the requesting node can still learn that the
+/// request was never appended.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
 struct Advance {
@@ -37,7 +38,8 @@ struct Advance {
 pub(crate) struct Advances(Mutex<BTreeMap<u64, Advance>>);
 
 impl Advances {
-    /// Keeps the request in `record` for the batches of `term`. Returns false if it is refused.
+    /// Stores the advance request in `record`, so that a later batch of the Raft term `term` can include it. Returns
+    /// false if the request is refused.
     pub(crate) fn keep(
         &self,
         state: &State,
@@ -113,8 +115,8 @@ impl Advances {
         }
         due.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         due.dedup_by(|a, b| a.0 == b.0);
-        // Give the request the message's timestamps. They become the delivery's time, which must not precede the
-        // message.
+        // Copy the message's timestamps to the advance request. The request's time becomes the delivery time, which
+        // must not be earlier than the message's time.
         let take = |(.., receiver, message): (_, _, u64, &Record)| {
             let Record {
                 ts_us,

@@ -1,8 +1,8 @@
-//! Lets a job end although a full disk has no room for its result.
+//! Lets a job end even if a full disk has no room for the job's result.
 //!
-//! A result can be larger than its job. It is either a note after the acknowledgement, or a message to `results.<queue>` in a
-//! finish. If there is no room for it, the leader stores a tombstone instead, with the cause in a header. An empty value
-//! would not do, because older clients would mistake it for the result.
+//! A result can be larger than its job. A worker sends the result either as a note after the acknowledgement, or as a
+//! message to `results.<queue>` in a finish. If the result does not fit, the leader stores a tombstone instead, with
+//! the cause in a header. It does not store an empty value, because older clients would mistake that for the result.
 
 use std::time::Duration;
 
@@ -21,13 +21,15 @@ use wiber_state::{
 
 use super::disk_space::{DiskSpace, Purpose, RECORD_BYTES};
 
-/// A result with up to this many bytes of body and headers takes hardly more space than its tombstone.
+/// The size up to which a result counts as small, in bytes of body and headers. Replacing such a result with a
+/// tombstone would save hardly any space.
 const SMALL_BYTES: usize = 256;
-/// How long results are refused while cleaning may still free space. After that, tombstones replace them.
+/// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
+/// stores a tombstone in place of each result.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// Results that were not stored are logged at most this often.
+/// The minimum time between two warnings about job results that were not stored.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 const CAUSE: &str = "the disk was full";
 
@@ -36,7 +38,8 @@ pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::of(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
 
-/// Returns whether `message` is the result in the finish of a job of `queue`.
+/// Returns whether `message`, which is part of a finish, is the job's result: a message with a key to
+/// `results.<queue>`.
 pub(super) fn is_result(queue: &str, message: &Record) -> bool {
     message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue) && message.extras().key.is_some()
 }
@@ -60,7 +63,7 @@ fn replace_by_tombstone(result: &mut Record) {
     extras.ends_key = extras.key.is_some();
 }
 
-/// Truncates the error text in `note`, so that its size cannot make a full disk refuse the worker's answer.
+/// Truncates the error text in `note`. A long text could make a node with a full disk refuse the worker's answer.
 fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
     let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
@@ -81,14 +84,15 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
         return false;
     }
     let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
-    // Add a margin: cleaning starts only when part of the log is dead, and later steps may need more space than now.
+    // Add a margin for two reasons: cleaning starts only once enough of the log is deleted records, and later cleaning
+    // steps may need more space than the current one.
     staying + staying / 50 + space.smallest_step() + 2 * space.least_gain() > space.capacity_bytes()
 }
 
 /// The timers with which the leader handles large results on a full disk: when to drop them, and when to warn.
 #[derive(Default)]
 pub(super) struct Results {
-    /// While results do not fit into the reserve: `(time of the first refusal, time of the latest)`.
+    /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
@@ -135,7 +139,8 @@ impl Results {
         }
     }
 
-    /// Notes whether a result `fits` into the reserve. Returns whether no result has fitted for `PATIENCE`.
+    /// Records whether the current result `fits` into the reserve. Returns true once results have failed to fit for at
+    /// least `PATIENCE`.
     fn has_waited_in_vain(&mut self, fits: bool) -> bool {
         let now = Instant::now();
         let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);

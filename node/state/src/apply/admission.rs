@@ -20,7 +20,7 @@ use crate::{
     ids::{content, without_trace},
 };
 
-/// The totals that the already checked records of an atomic batch will add to each limit.
+/// The capacity that an atomic batch needs so far: for each limit, the total over the records that are already checked.
 #[derive(Default)]
 pub(super) struct Claims<'a> {
     /// Whether an atomic batch is being checked, rather than a single record.
@@ -31,7 +31,8 @@ pub(super) struct Claims<'a> {
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
-    /// The number of delayed jobs that the batch will replace. `cancelled` counts the other jobs that it may replace.
+    /// The number of delayed jobs that the batch will replace. The next field, `cancelled`, is an upper bound for the
+    /// number of non-delayed jobs that the batch will replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
     /// `(queue, offset)` of the job that the batch acknowledges. New jobs of the batch may reuse that job's unique
@@ -39,8 +40,9 @@ pub(super) struct Claims<'a> {
     pub(super) finished: Option<(&'a str, u64)>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
-    /// The `(topic, key)` pairs that the batch has used in topics with `keep_per_key`. A new record can free room by
-    /// replacing an older record of its key. That room is counted only once for each pair.
+    /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. A new record can free
+    /// space by replacing an older record of its key. This set ensures that the freed space is credited only once for
+    /// each key.
     keys: BTreeSet<(&'a str, &'a str)>,
     /// The number of messages that each subject will have. Used only if the stream refuses messages for a full subject.
     pub(super) subjects: BTreeMap<&'a str, u64>,
@@ -104,8 +106,8 @@ impl State {
             .then(|| outcomes.collect())
     }
 
-    /// Returns the reason to refuse a message, or `None` to store it. The id is checked before the expectations, so
-    /// that a retry of a stored message counts as a duplicate.
+    /// Returns the reason to refuse a message, or `None` to store it. The id is checked before conditions such as an
+    /// expected offset. So a retry of a stored message is reported as a duplicate, not as a failed condition.
     pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
         let extras = record.extras();
         if let Some(refusal) = format_refusal(record, self.format.number) {
@@ -116,7 +118,8 @@ impl State {
         {
             return Some(PublishOutcome::TopicBusy);
         }
-        // A dead letter has a `stream_message` only to keep the headers of its original, so the stream's rules do not apply.
+        // Dead letters are exempt from the stream's rules. A dead letter carries a `stream_message` only to preserve
+        // the headers of the original message.
         if let Some(message) = &extras.stream_message
             && !Command::of(record).is_dead_letter()
         {
@@ -164,8 +167,8 @@ impl State {
 
     /// Returns the outcome for a record whose id is already known, or `None` for a new id.
     ///
-    /// The record is first compared with its trace headers included, because messages from before log format 4 are
-    /// remembered that way. On a conflict, it is compared again in the form that `to_repeat` returns.
+    /// The first comparison includes the record's trace headers, as the dedup window did before log format 4. On a
+    /// conflict, a second comparison uses `to_repeat`, which strips those headers from format 4 on.
     pub(super) fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_repetition(record, topic)? {
             PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
@@ -184,8 +187,8 @@ impl State {
                 PublishOutcome::Conflict
             });
         }
-        // Refuse the id of a cancelled delayed message with `Conflict`. `Duplicate` would report success for a message
-        // that is never delivered.
+        // If this id belongs to a delayed message that was cancelled, answer `Conflict`. The answer `Duplicate` would
+        // report success for a message that will never be delivered.
         if record.extras().delay.is_some() && self.is_cancelled(&record.topic, &record.id) {
             return Some(PublishOutcome::Conflict);
         }
@@ -195,8 +198,8 @@ impl State {
             .then(|| self.ids.window.known_outcome(record, scope))?
     }
 
-    /// Returns whether `record` gets [`crate::Row::is_light`]. Light records with the same key count only once towards
-    /// the limit of tracked records.
+    /// Returns whether `record` is *light* (see [`crate::Row::is_light`]). All light records of one key together count
+    /// as a single record towards the limit of tracked records.
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
         let is_subject =

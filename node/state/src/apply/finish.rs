@@ -104,8 +104,8 @@ impl State {
         Some(std::iter::once(first).chain(rest).collect())
     }
 
-    /// Returns whether `message` is the job's result for `results.<queue>`, as older libraries send it
-    /// (`jobs/notes.rs`). A finish succeeds even if such a result has no room.
+    /// Returns whether `message` is a job result in the form that older libraries use: a message to the topic
+    /// `results.<queue>` (see `jobs/notes.rs`). A finish succeeds even if there is no room to store this message.
     fn is_released_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)
@@ -127,8 +127,8 @@ impl State {
         if !self.is_released_result(finish, message) {
             return self.accept(origin, message);
         }
-        // A worker with an older library treats any refusal as a failure of the whole finish. So a dropped result is reported
-        // as `Delayed`, the only success without an offset that such a worker understands.
+        // Report a dropped result as `Delayed`. Older libraries treat any refusal as a failure of the whole finish, and
+        // `Delayed` is the only successful outcome they know that needs no offset.
         self.store_released_result(&finish.key.topic, finish.receipt.offset, message)
             .unwrap_or(PublishOutcome::Delayed)
     }

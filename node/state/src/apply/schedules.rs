@@ -1,7 +1,7 @@
-//! Applies the changes and the runs of schedules.
+//! Applies the records that change a schedule or run it.
 //!
-//! The record of a due run carries the schedule's revision and the plan for the next run. So one record both publishes
-//! the job and advances the schedule. A run that was prepared for an older revision is refused.
+//! When a run is due, one record both publishes the job and advances the schedule, because the record also carries the
+//! plan for the next run. The record names the schedule's revision, and is refused if the schedule has changed since.
 
 use wiber_protocol::{
     jobs::QUEUE_GROUP,
@@ -15,7 +15,7 @@ use super::admission::Claims;
 use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
-    /// Resumes the schedules that a restore has left paused, if `op` has just resumed a group of their topic.
+    /// If `op` resumes a group of `topic`, also resumes the topic's schedules that a restore has left paused.
     pub(super) fn follow_resume(&mut self, topic: &str, op: &WorkOp) {
         let changes = match &op.action {
             WorkAction::Define { changes, .. } => changes,

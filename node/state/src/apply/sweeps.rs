@@ -20,8 +20,9 @@ use crate::{
 const REVIEW_MS: u64 = 1_000;
 
 impl State {
-    /// Checks on a deletion in `topic` that was requested in the entry `log_index`. Returns `None` while its sweeps
-    /// run. Afterwards, returns how many records were deleted in addition to the count in the request's outcome.
+    /// Returns the progress of the deletion that the log entry `log_index` requested in `topic`. The result is `None`
+    /// while the deletion's sweeps still run. After that, it is the number of deleted records that the request's own
+    /// outcome did not count.
     pub fn swept(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted(topic, log_index)
@@ -61,8 +62,8 @@ impl State {
         }
     }
 
-    /// Runs `task` within the current entry's budget, and queues the rest for later entries. The state must know
-    /// `topic`.
+    /// Runs `task` within the current entry's budget, and queues the rest for later entries. `topic` must be present in
+    /// the state.
     fn begin_sweep(&mut self, topic: &Arc<str>, mut task: Task, log_index: u64) -> Unfinished {
         if let Task::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));

@@ -1,7 +1,7 @@
 //! Finds the records of every topic in a log entry that has many topics.
 //!
-//! Each of these topics may have a reader. If each reader searched the whole entry, their time would grow with the square of
-//! the number of topics.
+//! Each of these topics may have a reader. If each reader searched the whole entry, the total time would grow with the
+//! square of the number of topics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::{Committed, EntryNote, next_lamport};
 pub struct Directory {
     batch: Skimmed,
     log_id: LogId,
-    /// The position in the batch and the Lamport time of each record.
+    /// For each topic, its records as `(position in the batch, Lamport time)`.
     topics: BTreeMap<Arc<str>, Vec<(usize, u64)>>,
 }
 
@@ -78,7 +78,8 @@ impl Directory {
         Ok(records)
     }
 
-    /// Copies the batch, so that it keeps no larger buffer alive. Returns the directory's size in memory, in bytes.
+    /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
+    /// directory's size in memory, in bytes.
     pub fn detach(&mut self) -> usize {
         const NODE_BYTES: usize = 64;
         let places = self.topics.values();

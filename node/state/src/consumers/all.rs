@@ -65,7 +65,7 @@ pub struct Consumers {
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
     /// These records may now be deleted.
     ended: Vec<(Key, Ended, Vec<u64>)>,
-    /// The reports that are not yet applied to the cards of jobs, each with the name of its queue.
+    /// Changes of jobs that are not yet written to the jobs' cards, as `(queue name, report)`.
     pub(crate) reports: Vec<(Arc<str>, Report)>,
     /// The erasure that the current entry has yet to finish. See [`crate::State::begin`].
     erasing: Option<Erasing>,
@@ -177,9 +177,9 @@ impl Consumers {
         groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
     }
 
-    /// Returns the due time of some retry after `clock_ms`. This is not always the earliest retry, because only each
-    /// consumer's first and last retry are indexed. At that time a record merely becomes deliverable; `apply` has
-    /// nothing to do.
+    /// Returns a time after `clock_ms` at which a retry is due. An earlier retry may exist, because only each
+    /// consumer's first and last retry are indexed. A due retry needs no work from `apply`: the record merely becomes
+    /// deliverable.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.
@@ -226,8 +226,8 @@ impl Consumers {
         }
     }
 
-    /// Ends an entry. Appends the topics whose consumers changed to `topics`, and returns the tokens of the members to
-    /// wake.
+    /// Finishes applying a log entry. Appends to `topics` each topic whose consumers changed. Returns the tokens of the
+    /// group members to wake.
     pub(crate) fn end_entry(&mut self, topics: &mut Vec<Arc<str>>) -> Vec<u64> {
         topics.append(&mut self.touched);
         std::mem::take(&mut self.woken)

@@ -58,7 +58,7 @@ struct Writer<'a, C> {
     token: u64,
     next: u64,
     shift: Shift,
-    /// The new id of each join.
+    /// Maps each join's id in the backup to its id in the restored data.
     joins: BTreeMap<u64, u64>,
     batch: Vec<Record>,
     batch_bytes: usize,
@@ -273,7 +273,8 @@ impl<C: Carrier> Writer<'_, C> {
         Ok(())
     }
 
-    /// Adds the cards of the register `number`. Skips jobs that are still delayed, which `add_delayed` handles.
+    /// Exports the cards of the queue whose register has this `number`. Skips jobs that are still delayed, which
+    /// `add_delayed` handles.
     fn add_cards(&mut self, number: u64, new: &Arc<str>) -> Result<(), C::Error> {
         for (slot, card) in self
             .export

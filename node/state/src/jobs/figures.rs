@@ -27,8 +27,8 @@ use crate::{
 /// A row is removed after this time without a job. It is more than a day, so that a nightly job keeps its row.
 const IDLE_MS: u64 = 26 * 3_600_000;
 
-/// `(register number, job name)`. The name is empty for unnamed jobs. `None` is the shared row for all names beyond the
-/// limits.
+/// The key of a row: `(register number, job name)`. Unnamed jobs have the empty name. Once the row limits are reached,
+/// all further names of a queue share the row with the name `None`.
 pub(crate) type RowKey = (u64, Option<Arc<str>>);
 
 #[derive(Clone, Debug, Default)]
@@ -59,8 +59,8 @@ impl Figures {
         figures
     }
 
-    /// Adds the counts and durations in `event` to the row for the job name `name` in the register `number`. Creates
-    /// the row if the limits allow. `event` has at most one duration of each kind.
+    /// Adds the counts and durations of `event` to one row, and creates the row if the limits allow. The queue's
+    /// register `number` and the job's `name` identify the row. `event` has at most one duration of each kind.
     pub(super) fn add(&mut self, number: u64, name: Arc<str>, event: &Bucket, now: Now) {
         if event.failed > 0 && mutant::is_broken(Mutant::FiguresMissFailure) {
             return;

@@ -59,8 +59,8 @@ pub(crate) struct Chore {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// The register number of the child's queue. A later queue can reuse the number, so a card is the child's only if
-    /// it links to this join.
+    /// The register number of the child's queue. A later queue can reuse this number. So before treating a card as the
+    /// child's card, check that it links to this join.
     pub number: u64,
     pub offset: u64,
     /// A hash of the child's message, see [`crate::fingerprint`].
@@ -100,8 +100,8 @@ fn place_in_page(position: u64) -> usize {
 }
 
 impl Child {
-    /// A wildcard for the fingerprint `print`, which matches every child. It is used when a queue is restored under
-    /// another name, because the original fingerprints include the old name.
+    /// A value of `print` that matches the fingerprint of any child. A queue that is restored under another name uses
+    /// this value, because the original fingerprints include the old queue name.
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
@@ -175,7 +175,8 @@ impl Joins {
         self.all.iter().map(|(id, join)| (*id, *join))
     }
 
-    /// Returns the number of children whose parents are open or dead.
+    /// Returns the number of children whose parent may still run: the parent has not ended, or is dead and can be
+    /// retried.
     pub(crate) fn open_children(&self) -> u64 {
         self.open_children
     }
@@ -225,7 +226,7 @@ impl Joins {
         position
     }
 
-    /// Records a child's final state in its join. An `end` of `None` means that the child is open again.
+    /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
     pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
         // Check the position too, because an aborted restore can leave a join without some of its children.
         if self
@@ -251,8 +252,8 @@ impl Joins {
         }
     }
 
-    /// Records the new `phase` of the parent of the join `id`. Schedules a chore if the children must be updated or the
-    /// join must be removed.
+    /// Records that the parent job of the join `id` has entered `phase`. Schedules a chore if the children must be
+    /// updated or the join must be removed.
     pub(crate) fn note_parent(&mut self, id: u64, phase: Phase) {
         self.edit(id, |join| {
             let retries = phase == Phase::Open && !join.is_complete && join.counts.dead > 0;

@@ -1,6 +1,8 @@
 //! A *page* holds the encoded cards of 32 consecutive slots (positions in a queue). Cards stay encoded, because decoded
 //! cards would take five times the memory.
 //!
+//! A page repeats (`{ }*`) three consecutive fields for each card:
+//!
 //! ```text
 //! page = { position: u8 · length: u16 · card }*      sorted by position
 //! ```
@@ -30,7 +32,7 @@ pub(crate) struct Page {
 /// page corrects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
-    /// See [`Card::finished_ms`].
+    /// The earliest [`Card::finished_ms`] of the page's cards.
     pub finished_ms: Option<u64>,
     /// When a card or its job's data must be deleted.
     pub due_ms: Option<u64>,

@@ -18,7 +18,7 @@ pub(crate) struct Step {
     pub end_ms: Option<u64>,
     /// `(offset, size in bytes)` of the note that holds the step's value or the signal's data.
     pub note: Option<(u64, u64)>,
-    /// Whether the job's last sleep was in this step.
+    /// Whether this is the step in which the job most recently went to sleep.
     pub sleeps: bool,
 }
 

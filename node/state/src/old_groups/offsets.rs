@@ -1,9 +1,11 @@
 //! The offsets of a topic, as consumer groups see them before log format 3.
 //!
-//! A *gap* is left by records that were deleted from the middle of the topic. A group skips gaps silently, and they do
-//! not count towards `GROUP_WINDOW`. Offsets below the topic's start count as stored until the leader skips them,
-//! because the members must be told of the loss. So without gaps, no decision depends on the topic's start. That
-//! matters in log format 1, where the start can differ between nodes.
+//! Deleting records from the middle of a topic leaves a *gap*. A group skips gaps silently, and gaps do not count
+//! towards `GROUP_WINDOW`.
+//!
+//! Records deleted from the topic's start are treated differently, because the members must be told of the loss. These
+//! offsets count as stored until the leader makes the group skip them. So in a topic without gaps, no decision depends
+//! on the start offset. That matters in log format 1, where the start offset can differ between nodes.
 
 use super::GROUP_WINDOW;
 use crate::{Topic, Topics};

@@ -18,10 +18,10 @@ use crate::{
 };
 
 /// Maximum number of waiting advisories. Further advisories are not stored. Other tasks need no limit of their own:
-/// each belongs to a tracked record (`table.rs`), and those are limited.
+/// each belongs to a row of a topic's table (`table.rs`), and the number of rows is limited.
 const MAX_ADVISORIES: usize = 1_000_000;
 
-/// The stream of a task, its kind, and its [`wiber_protocol::stream_op::Fulfilment::number`].
+/// Identifies a leader task: `(stream name, task kind, number)`. See [`wiber_protocol::stream_op::Fulfilment::number`].
 pub type LeaderTaskName = (Arc<str>, LeaderTaskKind, u64);
 
 #[derive(Clone, Debug, PartialEq, Eq)]

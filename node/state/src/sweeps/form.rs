@@ -1,5 +1,8 @@
 //! The encoding of the sweeps in a checkpoint. All numbers are varints.
 //!
+//! In the grammar, `·` separates consecutive fields, `{ }*` repeats, and `[ ]` marks a field that only some kinds have.
+//! A word after a field's name is its type. The indented lines list the fields of each kind of task.
+//!
 //! ```text
 //! sweeps = count · { topic bytes · log_index · uncounted option · task }*
 //! task   = kind: u8 · by kind:

@@ -14,7 +14,8 @@ use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 use super::Topic;
 use crate::{paged::Paged, shift::Shift};
 
-/// The deletion times of done records are rounded up to a multiple of this, so that one log entry deletes many.
+/// The deletion times of done records are rounded up to a multiple of this interval, so that one log entry deletes many
+/// records.
 const ROUNDING_MS: u64 = 1_000;
 
 /// Why a change of a topic deletes records.
@@ -29,21 +30,21 @@ pub(crate) enum Cause {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ends {
-    /// The number of records that were purged, or replaced by a newer record of their key. `consumed` counts those
-    /// deleted because consumers were done.
+    /// The number of records that were purged, or replaced by a newer record of their key. The next field, `consumed`,
+    /// counts the records that were deleted because their consumers had finished them.
     cancelled: u64,
     consumed: u64,
-    /// The `log_start_offset` after the last purge that raised it.
+    /// The value of `log_start_offset` after the last purge that moved the topic's start.
     purged_below: u64,
     /// Whether the last record that was deleted from the middle of the topic counts as cancelled rather than lost.
     is_gap_cancelled: bool,
     /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
     /// deleted records.
     ended: Paged<u64, u64>,
-    /// The next offset that the cursor visits. An ended record below it was still needed when the cursor passed, and is
-    /// deleted when its last consumer is done.
+    /// The next offset that the cursor visits. The cursor passes over an ended record that another consumer still
+    /// needs. Such a record is deleted when its last consumer is done.
     cursor: u64,
-    /// A lower bound for when the next record at the cursor ended, by the replicated clock. The record becomes old
+    /// A lower bound for the end time of the cursor's next record, by the replicated clock. That record may be deleted
     /// `keep_done_ms` later.
     next_ms: Option<u64>,
     /// The records below this offset count as old, even before `keep_done_ms` has passed.
@@ -84,7 +85,7 @@ impl Topic {
         self.rare_mut().ends.get_or_insert_default()
     }
 
-    /// Returns the number of offsets without a record.
+    /// Returns the number of deleted records: the offsets up to the high watermark that hold no record.
     pub(crate) fn deleted(&self) -> u64 {
         self.high_watermark - self.records()
     }
@@ -95,7 +96,7 @@ impl Topic {
         (self.deleted().saturating_sub(cancelled + consumed), cancelled)
     }
 
-    /// Returns whether the job of the recently deleted record at `offset` counts as cancelled or as lost.
+    /// Returns the final state, `Cancelled` or `Lost`, of the job whose record at `offset` was recently deleted.
     pub(crate) fn fate_of(&self, offset: u64) -> JobState {
         let is_cancelled = self.ends().is_some_and(|ends| {
             offset < ends.purged_below || (offset >= self.log_start_offset && ends.is_gap_cancelled)
@@ -261,7 +262,7 @@ impl Topic {
         ends.next_ms = Some(ends.next_ms.unwrap_or(stored_ms).min(stored_ms));
     }
 
-    /// Makes all present records count as old.
+    /// Waives `keep_done_ms` for all records stored so far, so that each can be deleted as soon as it is ended.
     pub(crate) fn hurry(&mut self) {
         self.ends_mut().hurry_below = self.high_watermark + 1;
     }
@@ -305,7 +306,8 @@ impl Topic {
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
-    /// Deletes an ended record, and removes its range once the range is empty.
+    /// Deletes an ended record. Also drops the range of ended offsets around it, if no stored record is left in that
+    /// range.
     ///
     /// A record without a table row can be deleted only when it is the topic's oldest, and stays marked as ended until
     /// then. This affects records without a key that were stored before the topic got `retention: done`.
@@ -320,19 +322,19 @@ impl Topic {
         }
     }
 
-    /// Returns the offset of the oldest record. Returns `None` unless the topic has `retention: done` and contains
-    /// records without a table row.
+    /// Returns the offset of the oldest record. Returns `None` unless the topic has `retention: done` and keeps some
+    /// records in `spans`, rather than as rows of its table.
     pub(crate) fn oldest_of_spans(&self) -> Option<u64> {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// Makes the cursor visit an ended record that has just become the topic's oldest, because a record without a table
-    /// row cannot be deleted earlier. `before` is the previous oldest offset.
+    /// If an ended record has just become the topic's oldest record, makes the cursor check it again. A record in a
+    /// span can only be deleted once it is the oldest. `before` is the previous oldest offset.
     pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            // The topic's `lead_ms` is unknown here. Pass the maximum, so that the visit is too early rather than too
-            // late.
+            // The topic's `lead_ms` is unknown here. Pass the maximum, so that the cursor checks the record too early
+            // rather than too late.
             self.revisit(oldest, u64::MAX);
         }
     }

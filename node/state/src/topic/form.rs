@@ -1,5 +1,8 @@
 //! The encoding of the changes to a topic. All numbers are varints.
 //!
+//! In the grammar, `·` separates consecutive fields, `[ ]` marks optional fields, and `count · { }*` is a list with its
+//! length.
+//!
 //! ```text
 //! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
 //!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [table] · bytes of the first span
@@ -41,7 +44,7 @@ pub(crate) struct Since {
 }
 
 impl Since {
-    /// The start of the log. Writing the changes since then writes the whole topic.
+    /// The start of the log. With this value every change counts as new, so the whole topic is encoded.
     pub(crate) const START: Self = Self {
         segment: 0,
         uncleaned: 0,

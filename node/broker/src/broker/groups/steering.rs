@@ -12,7 +12,7 @@ use wiber_state::{Key, Kind};
 use super::{GroupRefusal, Requests, exists};
 use crate::{delivery::redrive::STEP_LETTERS, replica::Replica};
 
-/// Maximum number of jobs of one commit.
+/// Maximum number of jobs that one commit changes. A larger request takes several commits.
 const STEP_JOBS: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
@@ -62,7 +62,8 @@ impl Requests<'_> {
         Ok(queue)
     }
 
-    /// Returns the key of the group, or else of the NATS consumer with that name, after a strong read.
+    /// Resolves `key` to an existing consumer, using a strong read. Looks for a group first, and then for a NATS
+    /// consumer with the same name.
     pub(crate) async fn find_consumer(&self, replica: &Replica, mut key: Key) -> Result<Key, GroupRefusal> {
         replica.await_read_index().await?;
         if !exists(&replica.state.read(), &key) {
@@ -77,7 +78,7 @@ impl Requests<'_> {
         Ok(key)
     }
 
-    /// Makes retrying jobs due now. Returns how many jobs were affected.
+    /// Ends the backoff of jobs that wait for a retry, so that they can run now. Returns the number of affected jobs.
     pub(crate) async fn run_jobs(
         &self,
         replica: &Replica,
@@ -223,7 +224,7 @@ impl Requests<'_> {
         Ok(config)
     }
 
-    /// Commits one step of a request, and adds its jobs to `count`.
+    /// Commits one step of a request, and adds the number of affected jobs to `count`.
     async fn steer(&self, key: &Key, action: WorkAction, count: &mut u64) -> Result<(), GroupRefusal> {
         match self.change_group(key, action).await {
             Ok(WorkOutcome::Done(more)) => *count += more,

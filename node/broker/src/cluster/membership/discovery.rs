@@ -220,8 +220,8 @@ impl Discovery {
         JoinAnswer::None
     }
 
-    /// Sends a join request to each node in `answers` whose cluster passes `wanted`, until a leader answers. One node
-    /// is not enough: it may know no leader, for example because it was removed.
+    /// Sends a join request to each node in `answers` whose cluster passes `wanted`, until a leader answers. Asking a
+    /// single node is not enough: that node may know no leader, for example because it was removed from the cluster.
     async fn ask_each(
         &self,
         answers: Vec<(Member, Option<ProbeReply>)>,
@@ -239,11 +239,11 @@ impl Discovery {
         JoinAnswer::None
     }
 
-    /// Asks the members of this node's cluster, one after the other, to make this node a voter, until the leader has
-    /// answered. A node that already is a voter can ask, too: then nothing changes.
+    /// Requests that this node become a voter. Tries the cluster's members in turn, until the leader answers. The
+    /// request has no effect if this node already is a voter.
     ///
-    /// `members` are the last known members. They are asked too, because `cluster.yaml` may list none of them after all
-    /// nodes were replaced.
+    /// Besides the nodes in `cluster.yaml`, it tries `members`, the last known membership. That matters after all nodes
+    /// were replaced, when the file may list no current member.
     pub(crate) async fn ask_again(&self, mut members: Vec<Member>) -> JoinAnswer {
         members.retain(|member| self.configured.iter().all(|known| known.name != member.name));
         members.extend(self.configured.iter().cloned());

@@ -134,8 +134,8 @@ impl Joining {
         JoinReply::Accepted(formed)
     }
 
-    /// Removes a refused node from the membership if it is a learner and a voter has the same name. Otherwise it would
-    /// stay a learner for ever.
+    /// Cleans up after a refused join. If the refused node is a learner whose name a voter already has, removes the
+    /// learner from the membership. Otherwise it would stay a learner forever.
     fn dismiss(&self, replica: Arc<Replica>, join: &JoinRequest) {
         let (id, name) = (join.raft_id, join.member.name.clone());
         let known = replica.raft.state(|state| {
@@ -217,7 +217,8 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     let requested = requested.get().map(|requested| requested.change);
     let promotion = |state: RaftState<'_>| Promotion::new(state, id, &name, requested.as_ref());
     let mut next = replica.raft.state(promotion)?;
-    // `set_voters` removes only voters, so remove the learners among the node's former Raft ids here.
+    // The node may still be a learner under former Raft ids. Remove those learners here, because `set_voters` removes
+    // only voters.
     if !next.learners.is_empty() {
         replica.raft.remove_learners(&next.learners, &next.known).await?;
         next = replica.raft.state(promotion)?;
@@ -226,8 +227,8 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
     Ok(true)
 }
 
-/// Tells a joining node which backups are missing. After a restore only the first node knows this, and the alert must
-/// survive the loss of that node.
+/// Tells a joining node which kinds of backup the cluster lacks. After a restore, only the first node has this
+/// information. The alert about missing backups must continue even if that node is lost.
 async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) -> anyhow::Result<()> {
     const LOST: &str = "the connection to it was lost";
     let [continuous, file] = replica.backups.missing();

@@ -1,8 +1,8 @@
-//! Changes the members when an operator requests it (`POST /members`). [`super::plan`] decides each step, and the leader
-//! does it.
+//! Changes the cluster's membership when an operator requests it (`POST /members`). [`super::plan`] decides each step,
+//! and the leader carries the step out.
 //!
-//! A new member is not contacted. It asks to join by itself, and [`super::joining`] admits it while the request for it is
-//! open.
+//! The leader does not contact a new member. The new node asks to join by itself, and [`super::joining`] admits the
+//! node while the operator's request is open.
 
 use std::{
     collections::BTreeSet,
@@ -36,7 +36,8 @@ use crate::{
 /// How long a request waits for the new member to be started and to copy the log. The member can still complete its join
 /// after that.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
-/// If the new node has not asked to join within this time, another requested change may replace the waiting change.
+/// How long a membership change waits for its new node to ask to join. After this time, another requested change may
+/// replace the waiting change.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
 /// How long a request waits for an obstacle to clear: another change that is not complete, or members that do not
 /// answer.
@@ -85,11 +86,13 @@ impl CurrentRequest {
         current.map(|open| open.requested.clone())
     }
 
-    /// Opens a request, which ends when the returned value is dropped. A repeated request shares the change.
+    /// Registers a requested membership change, until the returned value is dropped. Identical requests share one
+    /// `OpenChange`.
     ///
-    /// Only one change can be requested at a time. A change that waits for a new node can be replaced in two ways. A
-    /// request to remove that node replaces it at once. Any other request replaces it if the node has not asked to join
-    /// for [`GIVE_WAY_AFTER`]. `has_joined` returns whether a node with this name is a member or copies the log.
+    /// Only one change can be open at a time. But a change that waits for a new node gives way in two cases: at once to
+    /// a request that removes that node, and to any request if the node has not asked to join for [`GIVE_WAY_AFTER`].
+    ///
+    /// The callback `has_joined` tells whether the named node is a member or is copying the log.
     fn open(
         &self,
         requested: Requested,
@@ -322,7 +325,7 @@ impl Operator {
     }
 }
 
-/// How far a change is after a step.
+/// The state of a membership change after one step.
 enum Progress {
     Done,
     Step,

@@ -22,7 +22,8 @@ const MEMORY: &str = "this node's memory";
 /// The files that are checked in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
-    /// The vote, the log's start, the commit position, the identity, the Lamport ceiling, and [`Files::kept`].
+    /// The small files. They store the vote, the log's start, the commit position, the node's identity and the upper
+    /// bound of its Lamport clock. The files in [`Files::kept`] belong here too.
     Small,
     Cut,
     /// The index segment that begins at this entry.

@@ -60,7 +60,8 @@ pub(crate) struct Plan {
     pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
-    /// The offsets in `deliver` that reuse an earlier attempt, which the log has counted but which was never sent.
+    /// The offsets in `deliver` whose attempt is already counted in the log. The earlier delivery was never sent, so
+    /// this delivery reuses its attempt number.
     pub counted: BTreeSet<u64>,
     /// The records to move to the dead-letter topic, each with the reason why its last delivery failed, if known.
     pub dead_letters: Vec<(DeliveredRecord, Option<DeliveryFailure>)>,
@@ -74,7 +75,7 @@ impl Plan {
             && self.dead_letters.is_empty()
     }
 
-    /// Returns the offsets whose delivery must be counted, as ranges.
+    /// Returns the offsets whose delivery attempt the log has yet to count, as ranges.
     pub(crate) fn ranges(&self) -> Vec<RangeInclusive<u64>> {
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
         let offsets = self.deliver.iter().map(|(_, record)| &record.offset);
@@ -115,7 +116,8 @@ struct Member {
 }
 
 impl Member {
-    /// Returns how many more records the member can take. `released` of its records no longer count as held.
+    /// Returns how many more records the member can take. `released` is the number of its held records to treat as
+    /// already acknowledged.
     fn capacity(&self, released: usize) -> usize {
         let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
         (self.max_in_flight + released)
@@ -145,9 +147,9 @@ pub(crate) struct Coordinator {
     /// The member that received a record last. The member after it has the next turn.
     last_served: MemberId,
     no_dead_letters_before: Duration,
-    /// This node had been the leader for at least this time when the coordinator started.
+    /// A lower bound for how long this node had been the leader when the coordinator started.
     led_before_start: Duration,
-    /// By this time, all deliveries by earlier leaders have timed out.
+    /// The time by which all deliveries made by earlier leaders have timed out.
     earlier_leaders_expire_at: Duration,
 }
 
@@ -280,26 +282,29 @@ impl Coordinator {
             .min()
     }
 
-    /// Returns the next plan. `is_ready` returns whether a member can receive records now.
+    /// Plans the group's next deliveries and dead letters. The callback `is_ready` tells whether a member can receive
+    /// records now.
     pub(crate) fn plan(
         &mut self,
         now: Duration,
         view: View<'_>,
         is_ready: impl Fn(MemberId) -> bool,
     ) -> Plan {
-        // If retention has deleted the group's next records, the members must be told before they get later records.
+        // If retention has deleted the group's next records, the group must skip them. The members must learn of the
+        // skip before they get later records.
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {
-            // An expected acknowledgement counts for one plan only, because the leader may still refuse it.
+            // Reset `is_acking`, so that an uncommitted acknowledgement frees capacity for this plan only. The leader
+            // may still refuse that acknowledgement.
             if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
-        // A member may leave as soon as its acknowledgement is confirmed. A record that spent its last attempt on that
-        // member would become a dead letter without being processed. If the plan has this risk, plan again without
-        // counting on the expected acknowledgements.
+        // The plan uses capacity that pending acknowledgements will free. But a member may leave as soon as its
+        // acknowledgement is confirmed. A record sent there on its last attempt would then become a dead letter
+        // unprocessed. If the plan has such a record, plan again without that capacity.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };

@@ -18,8 +18,9 @@ const LOCALS_PER_S: u64 = 100;
 /// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// Replaces `BURST_US` for the events of followed publishes, whose every step is traced. These events share a rate
-/// limit with other events. The larger burst gives them priority without raising the long-term rate.
+/// The burst allowance, in place of `BURST_US`, for events of *followed* publishes (those traced step by step). These
+/// events share one rate limit with other events, so a larger burst gives them priority without raising the long-term
+/// rate.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -103,8 +104,8 @@ impl Permits {
 #[derive(Debug)]
 struct Rate {
     interval_us: u64,
-    /// Each accepted event adds `interval_us` to this time. An event is rejected if it would move this time more than
-    /// the burst ahead of the clock.
+    /// The time until which the rate limit is used up. Each accepted event adds `interval_us`. An event is rejected if
+    /// this time would then be further in the future than the burst allowance.
     next_us: AtomicU64,
 }
 

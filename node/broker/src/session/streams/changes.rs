@@ -20,7 +20,7 @@ pub(super) struct ManagedStream<'a>(pub(super) Stream<'a>);
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PurgeRequest {
-    /// The first sequence that stays.
+    /// Deletes only the messages below this sequence number.
     pub seq: u64,
     pub filter: String,
     /// The number of newest messages that stay.

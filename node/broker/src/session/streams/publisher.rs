@@ -57,8 +57,8 @@ impl Bodies {
     }
 }
 
-/// Collects the records of one connection. If a method can reply without waiting for a commit, it passes the reply
-/// subject and the reply to its callback `answer`.
+/// Collects the records that one connection publishes to streams. Some replies need no commit. The methods return such
+/// a reply at once, by calling `answer(reply subject, reply)`.
 pub struct Publisher {
     session: Session,
     /// Identifies the connection's open atomic batches.
@@ -66,10 +66,11 @@ pub struct Publisher {
     /// `(routes from subjects to streams, timestamp)`. Each is read once, and then used for all messages of `batch`.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     batch: Batch,
-    /// An atomic batch that follows the records of `batch`.
+    /// A complete atomic batch that waits to be appended after the records in `batch`.
     commit: Option<Box<Commit>>,
     bodies: Bodies,
-    /// The number of messages in `batch`. Several acknowledgements share a record.
+    /// The number of messages in `batch`. This can exceed the number of records, because several acknowledgements share
+    /// one record.
     messages: usize,
 }
 
@@ -173,8 +174,8 @@ impl Publisher {
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
     }
 
-    /// Begins an audit line if the headers in `block` purge a key or delete the messages of other subjects. Any other
-    /// rollup only replaces a value, and is not audited.
+    /// Begins an audit line if the message's headers (`block`) request a rollup that purges a key or deletes the
+    /// messages of other subjects. Other rollups only replace a value, and are not audited.
     fn audit_purge(&self, target: &Target, subject: &str, block: &[u8]) -> Option<Entry> {
         if block.is_empty() {
             return None;
@@ -261,8 +262,9 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
-        // Do not copy a consumer's delivery into its own stream, or into a stream that stores the delivery's subject. A
-        // delivery keeps its original subject, so the copy could loop or bypass the rights to that subject.
+        // If the message is a consumer's delivery, do not copy it into the stream that it came from, or into a stream
+        // that stores its subject. A delivery keeps the original message's subject, so such a copy could loop, or
+        // bypass the rights check for that subject.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

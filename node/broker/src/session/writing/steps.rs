@@ -53,7 +53,8 @@ pub(in crate::session) fn step_record(
 }
 
 impl Writer {
-    /// Checks a request, for [`Self::add_step`]. Returns `None` for a report of progress that comes too soon.
+    /// Validates a step command, and prepares the write for [`Self::add_step`]. Returns `None` for a progress report
+    /// that follows the previous report too soon.
     pub async fn step(&mut self, command: StepCommand) -> Result<Option<StepWrite>, WriteError> {
         command.check().map_err(WriteError::Invalid)?;
         let (key, receipt) = self
@@ -68,8 +69,8 @@ impl Writer {
         let listed = match command.action {
             StepAction::Progress { is_last: false } => {
                 let state = replica.state.read();
-                // Skip a report that comes too soon, but only if its receipt is valid. A worker with an expired receipt
-                // must get the refusal, to learn that its attempt is over.
+                // Skip a progress report that follows the previous one too soon, but only if its receipt is valid. A
+                // worker with an expired receipt must get the refusal, to learn that its attempt is over.
                 if state
                     .consumers
                     .get(&key)
@@ -117,8 +118,8 @@ impl Writer {
         }))
     }
 
-    /// Adds a request with its messages. For a child that is already stored, only a fingerprint is sent, so a parent
-    /// that wakes up does not write its children to the log again.
+    /// Adds a step request and its messages to the batch. A child job that is already stored is replaced by its
+    /// fingerprint. So a parent that wakes up and runs again does not write its children to the log twice.
     pub fn add_step(&mut self, step: StepWrite, mut messages: Vec<Message>) {
         let StepWrite {
             mut op,

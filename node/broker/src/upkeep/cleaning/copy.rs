@@ -7,13 +7,15 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::read::live::LiveReader;
 
-/// A chunk is full at this size. Publishes wait behind a chunk, so it is small. The live records of one entry always
-/// stay together.
+/// The size at which a chunk is full. Chunks are small, because publishes must wait while a chunk is written. The live
+/// records of one entry are never split between chunks.
 const CHUNK_BYTES: usize = 64 << 10;
-/// A chunk also ends when the bytes read for it reach this multiple of the chunk size, even if most records were dead.
+/// Limits the disk reads for one chunk, as a multiple of the chunk size. At this limit the chunk ends, even if it is
+/// not full because most records were deleted.
 const READS_PER_CHUNK: usize = 16;
 
-/// One round of copying: first the older chunks in the log up to `last_index`, then the original entries.
+/// One round of cleaning, which copies the live records up to the log index `last_index`. It reads the chunks of
+/// earlier rounds first, and then the original entries.
 #[derive(Clone)]
 pub(crate) struct Round {
     reader: LiveReader,

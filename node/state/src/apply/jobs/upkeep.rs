@@ -1,12 +1,12 @@
 //! Removes ended jobs, and corrects the cards after records were deleted or a group was moved. Groups do not report
-//! these events job by job. `number` identifies the *register* that holds a queue's cards.
+//! these events job by job. In this file, a parameter `number` identifies a queue by the number of its register.
 //!
 //! The work is done in *visits*, each to one page of up to 32 cards. An entry makes only a few visits. Readers need not
 //! wait for a visit, because they derive a job's true state from the group and the topic (`read/jobs.rs`).
 //!
-//! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and `keep_result`
-//! has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed early. So ended jobs
-//! never cause a new job to be refused.
+//! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and
+//! `keep_result` has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed
+//! early. So ended jobs never cause a new job to be refused.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ const SHORTEST_PAUSE_MS: u64 = 60_000;
 /// An ended job is kept this long even on a full disk, so that a waiting client can read the result.
 const GRACE_MS: u64 = 10_000;
 
-/// Why a page is visited.
+/// Why upkeep checks a page of cards.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Visit {
     Due,
     /// Jobs that ended at or before this time may be removed early.
     Early(u64),
-    /// Records were deleted, or the group or the settings have changed.
+    /// The cards are checked again, because records were deleted, or the group or the settings have changed.
     Review,
     /// Like `Review`, but also removes the cards of cancelled and lost jobs at once if their data is deleted.
     Erasure,
@@ -108,8 +108,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // Allow some slack in the rule that the earliest ended job is removed first. If the end times of
-                // several pages interleave, the exact order would cost one page visit for each job.
+                // Remove jobs only roughly in the order in which they ended. If the end times of several pages
+                // interleave, the exact order would cost one page visit for each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit(
                     key,
@@ -161,7 +161,8 @@ impl State {
         }
     }
 
-    /// Updates the cards after the topic `name` has deleted the records at `offsets` and all records below its start.
+    /// Updates the cards after records of the topic `name` were deleted. This covers the records at `offsets`, and all
+    /// records below the topic's start offset.
     pub(crate) fn follow_deleted_jobs(&mut self, name: &str, offsets: &[u64]) {
         self.follow_jobs();
         let start = self.topics.log_start_offset(name);
@@ -243,8 +244,8 @@ impl State {
         true
     }
 
-    /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. This covers a
-    /// NATS client's purge with a wildcard.
+    /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. An example of
+    /// such a request is a NATS purge with a wildcard subject.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
         // Skip topics with `keep_per_key`. A job displaced by a newer record of its key also counts as cancelled, but must
         // keep its result.
@@ -418,7 +419,7 @@ impl State {
         topic.deletes_done().then_some(topic.bounds().keep_done_ms)
     }
 
-    /// Returns when the job ended, and when its card needs the next visit. That visit is always in the future.
+    /// Returns when the job ended, and when upkeep must next check its card. That check is always in the future.
     pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> Times {
         let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
             return Times::default();

@@ -32,8 +32,8 @@ impl Drop for Advance<'_> {
 }
 
 impl NatsConsumer {
-    /// Returns whether this node may request messages in advance. If the node fails before it sends a message, one attempt is
-    /// spent, so that must not be the message's last attempt.
+    /// Returns whether this node may request messages in advance. If the node fails before it sends a granted message,
+    /// the message loses one delivery attempt. So no advance request is made if it could use a message's last attempt.
     pub(super) fn may_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
@@ -83,8 +83,8 @@ impl Driver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // Request 0 messages, only to enter this node into the rotation of nodes. Otherwise another node's advance
-            // requests would get every message.
+            // Request 0 messages. The request only adds this node to the nodes that take turns receiving messages.
+            // Otherwise the advance requests of another node would take every message.
             (0, latest)
         } else {
             return false;

@@ -1,4 +1,5 @@
-//! Turns a complete atomic batch into records. That can take long, so it lets other tasks run after each message.
+//! Turns a complete atomic batch into records. The conversion can take long, so it yields to other tasks after each
+//! message.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -61,7 +62,7 @@ impl Commit {
             .and_then(|(subjects, _)| cost_of(subjects));
         let rolled_up = (draft.rules.rollup == Some(Rollup::Subject))
             .then(|| cost_of(&Pattern::new(&draft.subject).ok()?));
-        // A rollup counts twice, because it visits the records of the matching keys as well as the keys.
+        // A rollup costs double, because it visits both the matching keys and their records.
         expected.unwrap_or(0) + 2 * rolled_up.flatten().unwrap_or(0)
     }
 }

@@ -9,8 +9,9 @@ use crate::{
 /// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `review_lanes`
 /// runs.
 const MOST_COUNTED_LANES: usize = 8_192;
-/// Maximum number of records that one count visits. Visits are needed with a filter, or after `lanes` was lowered, because
-/// not every record is a waiting job then. Above this limit, a deleted job may count as waiting until its lane reaches it.
+/// Maximum number of records to inspect when counting a backlog. Records must be inspected if some are not waiting
+/// jobs, which happens with a filter or after the setting `lanes` was lowered. Beyond this limit, a deleted job may
+/// count as waiting until its lane advances to that job.
 pub(super) const COUNTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
@@ -116,8 +117,8 @@ impl Backlog {
         })
     }
 
-    /// Returns `(count, lowest offset)` of the jobs that wait in lanes or must be sorted again. Cancelled jobs are
-    /// included.
+    /// Returns `(count, lowest offset)` of the jobs that wait in a lane or must be assigned to a lane again. Cancelled
+    /// jobs are included.
     pub(super) fn waiting_in_lanes(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let Some(lanes) = &self.lanes else {
             return (0, None);

@@ -1,8 +1,8 @@
-//! The lanes of a consumer, and their settings. Lanes also implement `max_running`, rates and priorities: a consumer that
-//! uses these without the setting `lanes` has a single lane. A consumer that uses none of them has no lanes.
+//! The lanes of a consumer, and their settings. Lanes also implement `max_running`, rates and priorities: a consumer
+//! that uses these without the setting `lanes` has a single lane. A consumer that uses none of them has no lanes.
 //!
-//! A lane is removed when it has no jobs and no delivery counts for its rate any more. So short-lived keys leak no
-//! memory.
+//! A lane is removed once it has no jobs and its last delivery has left the rate limit's window. So short-lived keys
+//! leak no memory.
 
 use std::{
     cmp::Reverse,
@@ -159,7 +159,8 @@ impl Lanes {
         }
     }
 
-    /// Updates the index of turns for the changed lanes, and removes the lanes that have no state left.
+    /// Updates the place of each changed lane in the delivery order (`turns`), and removes the lanes that have no state
+    /// left.
     pub(super) fn flush(&mut self) {
         for at in 0..self.changed.len() {
             let id = self.changed[at];
@@ -244,8 +245,8 @@ impl Lanes {
         }
     }
 
-    /// Returns the effective settings of a lane. A lane without its own settings inherits from the longest prefix of
-    /// its name that has some. It inherits the limits and the pause, but not the weight.
+    /// Returns the effective settings of a lane. A lane without its own settings inherits from the longest configured
+    /// prefix of its name. The limits and the pause are inherited, but the weight is not.
     pub(super) fn settings_of(&self, name: &str) -> Arc<LanePolicy> {
         let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
         match starts.find_map(|start| self.special.get_key_value(start)) {
@@ -292,8 +293,8 @@ impl Lanes {
         }
     }
 
-    /// Reopens the lanes whose deferral or rate wait has ended, and trims their rate windows. Returns false if the
-    /// budget `steps` runs out first.
+    /// Reopens the lanes that were deferred or rate-limited and whose wait is over. Also drops old deliveries from
+    /// their rate windows. Returns false if the work budget `steps` runs out first.
     pub(super) fn release(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.flush();
         while let Some(id) = self.turns.due_by(now_ms) {

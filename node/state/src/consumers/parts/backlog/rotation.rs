@@ -1,13 +1,15 @@
 //! Chooses the lane that delivers next, so that a busy lane cannot crowd out the others.
 //!
-//! Each lane that may start a job has a *turn*, a time on a virtual clock. The lane with the earliest turn delivers next, and
-//! its turn then advances by one round divided by its weight. This is self-clocked fair queueing (Golestani, 1994).
+//! Each lane that may start a job has a *turn*, a time on a virtual clock. The lane with the earliest turn delivers
+//! next. Its turn then moves later by `round length / lane weight`, so a lane with a higher weight delivers more often.
+//! This is self-clocked fair queueing (Golestani, 1994).
 //!
-//! Fair deliveries alone would let a lane with slow jobs occupy most workers. So a lane is skipped while it has its share of
-//! the running jobs. It makes up for the missed rounds later, within that share.
+//! Fair deliveries alone would let a lane with slow jobs occupy most workers. So a lane is skipped while it already
+//! runs its fair share of all running jobs. The lane catches up on the missed rounds later, without exceeding that
+//! share.
 //!
-//! A lane *starves* if it could start a job and has none running. While a lane starves, no other lane gets more turns
-//! than its weight. This rule overrides the turns and the shares.
+//! A lane *starves* if it could start a job and has none running. Until a starving lane is served, another lane with
+//! weight `n` delivers at most `n` times. This rule overrides the turns and the shares.
 
 use super::{
     lane::{ROUND, stride},
@@ -72,7 +74,8 @@ impl Lanes {
     /// Notes that a lane has had its turn.
     pub(super) fn pass_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
-        // Advance the virtual clock at most to the earliest waiting turn, because this lane may have been served early.
+        // This lane may have been served ahead of its turn. So do not advance the virtual clock beyond the earliest
+        // turn of the waiting lanes.
         let first = self
             .turns
             .next

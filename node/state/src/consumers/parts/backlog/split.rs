@@ -1,6 +1,6 @@
 //! Tracks how far the backlog is sorted into lanes, so that a change of the lanes neither repeats nor skips a job.
 //!
-//! A lane reaches the jobs of one priority in the order of their offsets. So one offset per lane and priority says
+//! A lane takes the jobs of one priority from the backlog in offset order. So one offset per lane and priority says
 //! which jobs still wait. A *split* is the division into lanes for one value of the setting `lanes`. When the split
 //! changes, the old offsets are kept as an [`Earlier`], and the backlog is sorted again.
 
@@ -18,15 +18,15 @@ use crate::{
 pub(super) struct Sorting {
     /// Whether the consumer still has jobs to sort into lanes.
     pub is_behind: bool,
-    /// Whether no job may start until the sorting has caught up.
+    /// Whether jobs are held back until the backlog is sorted into lanes.
     pub holds_jobs: bool,
     /// True from a change of the filter until a worker asks for a job. Meanwhile no record is skipped, so a user can
     /// still correct a mistyped filter.
     pub awaits_worker: bool,
     /// The offset below which the topic has indexed its records by lane.
     pub indexed_to: u64,
-    /// After a change of the lanes, the offset of the next pending job to move to its new lane. The next job of each
-    /// unlocked key must move too, and `keys_from` tracks that progress.
+    /// After the lanes have changed, pending jobs must move to their new lanes. This is the offset of the next job to
+    /// move. `keys_from` is the same kind of cursor for the jobs that are next in line for an unlocked key.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
     /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
@@ -47,7 +47,8 @@ pub(super) struct Sorting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Earlier {
     pub parts: u64,
-    /// The position of each lane and priority. Lanes are identified by a hash, so that an erased key does not survive here.
+    /// The offset that each lane had reached, for each priority. The map's key is a hash of lane name and priority,
+    /// because a lane's name is part of a record's key, which may have to be erased.
     pub from: BTreeMap<(u64, u64), u64>,
     /// The offset reached by every lane that has no entry in `from`.
     pub end: u64,
@@ -69,7 +70,8 @@ impl Earlier {
 }
 
 impl Sorting {
-    /// Returns the highest offset that the lane of `key` has reached for `priority` in any earlier split, or 0.
+    /// Returns how far the lane of `key` had advanced for `priority` under earlier splits: the highest offset, or 0 if
+    /// there is none.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier
