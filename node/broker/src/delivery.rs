@@ -1,7 +1,7 @@
 //! Serves consumer groups. The replicated state decides who gets which record ([`wiber_state::Consumers`]); these modules
 //! read the records, and commit what clients and nodes do.
 //!
-//! Members, pulls and NATS consumers share their steps: `prospect.rs` waits until a request is worth a commit, and
+//! Members, pulls and NATS consumers share two steps: `prospect.rs` waits until a request is worth a commit, and
 //! `load.rs` reads the granted records.
 
 pub mod compat;

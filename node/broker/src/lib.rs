@@ -2,7 +2,7 @@
 //! gives each port only a [`Session`].
 //! `ARCHITECTURE.md` describes the path of a message through these modules.
 
-// The future that delivers for a NATS consumer nests more deeply than the default allows.
+// The async delivery task of a NATS consumer nests futures more deeply than the compiler's default limit allows.
 #![recursion_limit = "256"]
 #![allow(
     clippy::redundant_closure_for_method_calls,

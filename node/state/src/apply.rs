@@ -168,8 +168,8 @@ impl State {
         last.1
     }
 
-    /// Returns the topics in which `batch` may replace older records: they have `keep_per_key`, and get a record with a
-    /// key. Replacing a job's record cancels the job.
+    /// Returns the topics in which `batch` may replace older records. A topic qualifies if it has `keep_per_key`, and
+    /// `batch` writes a keyed record to it. The consumers must know, because replacing a job's record cancels the job.
     fn replacing_topics<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
         let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
         let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];

@@ -8,8 +8,8 @@ pub(crate) type Changes<K, V> = Vec<(K, Option<V>)>;
 #[derive(Clone, Debug)]
 pub(crate) struct Journaled<K, V> {
     map: BTreeMap<K, V>,
-    /// The keys that changed since the last `take_changes`, with their new values. The values are copies, because
-    /// looking them up in a large `map` would make sealing a segment slow.
+    /// The keys that changed since the last `take_changes`, with their new values. The values are duplicated here,
+    /// because looking them up in a large `map` would slow down taking a checkpoint.
     changed: BTreeMap<K, Option<V>>,
 }
 

@@ -20,8 +20,8 @@ pub enum Mutant {
     RevocationsNotInCheckpoint,
     /// Truncating the log keeps one entry too many.
     TruncateOffByOne,
-    /// A snapshot replaces even records that retention has not deleted. A node that installs the snapshot never gets
-    /// these records.
+    /// A snapshot replaces the log up to the last applied entry, including records that retention has not deleted. A
+    /// node that installs the snapshot never gets these records.
     SnapshotAtLastApplied,
     /// The leader computes the age of records from its wall clock, which can jump.
     AgeByWallClock,
@@ -35,14 +35,14 @@ pub enum Mutant {
     BehindNodePulls,
     /// A node that is behind keeps its NATS clients, and sends them heartbeats.
     HeartbeatsWhileBehind,
-    /// A message that was requested for one pull is delivered to a pull that began later.
+    /// The node requests a message for one pull, but delivers it to another pull that arrived after the request.
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
     /// On a full disk, the leader stops advancing the replicated clock, so the rate limits, retries and deadlines of
     /// queues stall.
     FullDiskStopsClock,
-    /// A job does not end while a full disk has no room for its result.
+    /// If the disk is too full to store a job's result, the job does not end until space is freed.
     ResultWaitsForRoom,
     /// Cleaning does not refill the disk reserve after workers have used it up.
     StarvedQueueIgnored,
@@ -54,7 +54,8 @@ pub enum Mutant {
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
     ForgottenNotInCheckpoint,
-    /// The leader confirms a strong read with replies to requests that it sent before the read arrived.
+    /// The leader confirms its leadership for a strong read with stale replies: the followers were asked before the
+    /// read arrived.
     ReadConfirmedEarly,
     /// A leader confirms a follower's strong read although these two nodes do not form a majority.
     ReadWithoutMajority,
@@ -62,7 +63,7 @@ pub enum Mutant {
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
     DamageNotRepaired,
-    /// The scrubber checks only the log's segments.
+    /// The scrubber verifies the checksums of the log's segments, but skips the node's other files.
     FilesNotScrubbed,
     /// Nodes work together without comparing their committed logs.
     HistoriesNotCompared,
@@ -72,9 +73,9 @@ pub enum Mutant {
     SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
-    /// No disk space is reserved for the copies of cleaning.
+    /// No disk space is reserved for the records that cleaning must copy.
     NoRoomToClean,
-    /// An erasure begins no new file, so deleted records stay in the old one.
+    /// An erasure does not start a new log file, so the deleted records stay on disk in the current file.
     EraseKeepsFile,
     /// The records of an atomic batch are stored or refused one by one.
     BatchNotAtomic,
@@ -91,11 +92,12 @@ pub enum Mutant {
     ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
-    /// A checkpoint omits one of a group's tagged settings.
+    /// A checkpoint omits a group's setting `backoff_ms`.
     SettingNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
-    /// An acknowledgement does not restart the deadlines of its holder's later records.
+    /// When a holder acknowledges a record, the deadlines of its later records do not restart. So these records can
+    /// time out while they wait in the client's buffer.
     BufferCostsAttempts,
     /// A stream with retention by interest deletes a message that a consumer has not acknowledged yet.
     InterestIgnoresPending,
@@ -111,25 +113,26 @@ pub enum Mutant {
     DeclarationResumes,
     /// A checkpoint omits the changes of schedules.
     SchedulesNotInCheckpoint,
-    /// A checkpoint omits the ids of long duplicate windows.
+    /// A checkpoint omits the message ids that are remembered for streams with a long duplicate window.
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
     DowntimeNotCounted,
-    /// `retention: done` deletes a record that one group has ended, although another one needs it.
+    /// `retention: done` deletes a record as soon as one group has finished it, although another group still needs the
+    /// record.
     DoneIgnoresOtherGroups,
     /// When a topic switches to `retention: done`, the records before a group's start offset count as done.
     SkippedCountsAsDone,
     /// A pending job whose record is deleted is not counted as lost.
     LossNotCounted,
-    /// An imported record is stored although the stream has moved on, so a repeated request stores it twice.
+    /// An imported record is stored without a check of the stream's position, so a repeated request stores it twice.
     ImportNotFenced,
     /// An imported consumer treats its unacknowledged messages as acknowledged.
     ImportDropsPending,
-    /// A repeated record of a restore is applied again.
+    /// A restore's record that reaches the log twice is also applied twice.
     RestoreNotFenced,
     /// A restored job lacks its result, its errors and the values of its steps.
     RestoreDropsNotes,
-    /// A restored group has only the last piece of its pending jobs.
+    /// A group's pending jobs are restored in several pieces, and all pieces but the last are dropped.
     RestoreDropsPending,
     /// A restore that is given up leaves its records behind.
     AbortedRestoreStays,
@@ -137,7 +140,7 @@ pub enum Mutant {
     RestoresNotInCheckpoint,
     /// A paused group goes on delivering.
     PauseIgnored,
-    /// A deferred job loses an attempt.
+    /// Deferring a job uses up one of its attempts.
     DeferCostsAttempt,
     /// A request to run a job immediately takes the job from the worker that is already running it.
     RunTakesRunningJob,
@@ -177,33 +180,33 @@ pub enum Mutant {
     StartUndoesOperator,
     /// A worker's claim to report a crashed job expires at once, so a second worker can claim the same crash.
     CrashClaimedTwice,
-    /// The delivery of a job does not say that it has steps, so they run again.
+    /// A delivery does not tell the worker that the job has stored steps, so the worker runs those steps again.
     StepsNotAnnounced,
     /// A step is stored although its receipt has expired.
     StepNotFenced,
-    /// A job with steps goes to a worker that does not know steps.
+    /// A job with stored steps is delivered to a worker that does not support steps.
     StepsToAnyWorker,
     /// A signal that arrives before the job waits for it is confirmed but not stored.
     EarlySignalLost,
     /// A parent wakes while one child is still open.
     ParentWakesEarly,
-    /// A join does not count a child whose queue is deleted.
+    /// When a child's queue is deleted, the parent's join does not count that child as ended.
     DeletedChildNotCounted,
-    /// The open children of a parent that has ended go on.
+    /// Unfinished child jobs keep running after their parent has ended.
     ChildrenOutliveParent,
-    /// The values of steps stay when their job is removed.
+    /// The stored results of a job's steps are not deleted when the job is removed.
     StepsOutliveJob,
     /// A client that waits for a job is woken only if the job is done, not if it ends in another way.
     WaitMissesEnd,
-    /// The readers of a pattern get the results and errors of jobs.
+    /// A client that reads topics by a pattern also gets the hidden records that store the results and errors of jobs.
     NotesMatchPatterns,
-    /// An isolated job whose node is lost counts towards `max_running` for ever.
+    /// If the node that delivered an isolated job fails, the job counts towards `max_running` for ever.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.
     OrderTakesRunningJob,
     /// When one job times out, its worker also loses its other jobs, although it keeps extending their deadlines.
     TimeoutTakesNeighbours,
-    /// Applying an entry omits one step of the bookkeeping that this invariant is about.
+    /// Violates the given invariant: applying an entry skips one of the updates that maintain it.
     Breaks(Invariant),
 }
 

@@ -9,7 +9,7 @@ use wiber_protocol::pattern::Pattern;
 
 type Bits = u128;
 
-/// The patterns of a set, indexed by their part at one position.
+/// An index of the patterns by their n-th dot-separated part. There is one `Level` for each position n.
 #[derive(Default)]
 struct Level<'a> {
     /// The patterns that have a part at this position.
@@ -33,7 +33,8 @@ impl<'a> PatternSet<'a> {
         Self(patterns.chunks(Bits::BITS as usize).map(levels_of).collect())
     }
 
-    /// Returns whether some name matches a pattern of this set and one of `others`.
+    /// Returns whether any pattern of this set overlaps with any pattern in `others`. Two patterns overlap if some name
+    /// matches both.
     pub(crate) fn overlaps(&self, others: &[Pattern]) -> bool {
         others
             .iter()

@@ -22,7 +22,8 @@ impl State {
             .is_none_or(|entry| entry < self.next_index())
     }
 
-    /// Returns whether records may be read: this node has them all, and is not in the middle of an entry.
+    /// Returns whether records may be read now. That requires that this node has all records, and that no log entry is
+    /// only partly applied.
     pub fn is_complete(&self) -> bool {
         self.has_all_records() && !self.is_walking()
     }
@@ -46,8 +47,9 @@ impl State {
             .min()
     }
 
-    /// Returns `Some` if the leader must write the cluster time to the log. The value names one stream whose messages
-    /// expire by cluster time. `time_us` is the cluster time when the replicated clock shows `clock_ms`.
+    /// Checks whether the leader must write the cluster time to the log. If so, returns the name of any stream whose
+    /// messages expire by cluster time. `time_us` is the leader's measured cluster time, and `clock_ms` is the
+    /// replicated clock at the same moment.
     pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
         self.topics
             .any_aging()
@@ -76,7 +78,8 @@ impl State {
         consumer.plan(source, now_ms, wanted, self.consumers.room())
     }
 
-    /// Lists up to `limit` lanes of a consumer whose names sort after `after`. The times are those of the replicated clock.
+    /// Lists up to `limit` lanes of a consumer, starting after the lane name `after`. All times use the replicated
+    /// clock.
     pub fn lanes(&self, key: &Key, now_ms: u64, after: &str, limit: usize) -> Option<LaneList> {
         let consumer = self.consumers.get(key)?;
         let source = consumer.source(key, &self.topics);

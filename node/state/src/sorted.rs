@@ -5,7 +5,8 @@ use std::{
     ops::Range,
 };
 
-/// Like [`slice::partition_point`], for items that are not in a slice: returns the first position that is not `is_before`.
+/// Like [`slice::partition_point`], for items that are not in a slice: returns the first position for which `is_before`
+/// is false.
 pub(crate) fn partition_point(
     Range { mut start, mut end }: Range<usize>,
     is_before: impl Fn(usize) -> bool,

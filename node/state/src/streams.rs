@@ -84,7 +84,8 @@ pub struct Streams {
     /// `longest_window_ms` from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
-    /// The pending leader tasks. They are saved in the deltas, not in the checkpoint.
+    /// The pending leader tasks. Unlike the other fields, they are saved incrementally: each index segment stores only
+    /// their changes.
     pub tasks: LeaderTasks,
     /// The events of the current entry, to be sent to core NATS subscribers.
     pub(crate) news: Vec<News>,
@@ -119,7 +120,7 @@ impl Streams {
         }
     }
 
-    /// Replaces the id of each stream's newest message with its hash, if that message is deleted.
+    /// Erases `last_id` in each stream whose newest message is deleted. The id is replaced with a hash of the id.
     pub(crate) fn erase_last_ids(&mut self, topics: &Topics) {
         for (name, stream) in &mut self.by_name {
             let is_stored = topics
@@ -136,7 +137,7 @@ impl Streams {
         self.last_serial
     }
 
-    /// Updates the fields that follow from the definitions.
+    /// Recomputes `listeners` and `longest_window_ms` from the streams' definitions.
     fn derive(&mut self) {
         (self.listeners, self.longest_window_ms) = Default::default();
         for (name, Stream { definition, .. }) in &self.by_name {

@@ -45,7 +45,7 @@ pub struct Table {
     lanes: Vec<lanes::LaneIndex>,
     /// Whether any row has ever had `DeliveryTerms`. The flag only avoids lookups, so it may differ between nodes.
     has_terms: bool,
-    /// `None` until a row has a priority.
+    /// An index of the rows by priority. `None` until a row has a priority.
     priorities: Option<Box<priorities::PriorityIndex>>,
     /// `(expiry time, offset)` of each record that has a time to live.
     expiries: BTreeSet<(u64, u64)>,
@@ -55,12 +55,12 @@ pub struct Table {
     /// The sum of [`Row::bytes`].
     bytes: u64,
     key_bytes: u64,
-    /// While a lower `keep_per_key` is being applied to the stored records: the next offset to check.
+    /// The next offset that the sweep checks after `keep_per_key` was lowered. `None` if no such sweep is running.
     pub(super) sweep_offset: Option<u64>,
     /// Sealed index segments contain the rows up to this offset.
     saved_offset: u64,
-    /// The offsets of deleted rows that an earlier segment has saved. The next sealed segment must record these
-    /// deletions. Deletions at the topic's start are not listed.
+    /// The offsets of rows that were deleted after an earlier checkpoint had saved them. The next checkpoint must
+    /// record these deletions. Deletions at the topic's start are not listed.
     removed: Vec<u64>,
     /// The offsets that the current `Topics::edit` has deleted from the middle of the topic.
     pub(super) dropped: Vec<u64>,
@@ -82,8 +82,8 @@ impl Table {
         self.keys.len()
     }
 
-    /// Returns how many rows count towards the limit of tracked records. Released results do not count, and the other
-    /// light rows count at most up to the number of keys.
+    /// Returns how many rows count towards the limit of tracked records. Released results do not count. The count of
+    /// the other light rows is capped at the number of keys.
     pub(super) fn limited_rows(&self) -> u64 {
         let results = self.result_count();
         self.records()
@@ -201,13 +201,14 @@ impl Table {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // The offset can be below `lasting_below`: a row whose date was corrected is loaded again from a later delta.
+        // The offset can be below `lasting_below`: if an old row's date was corrected, a later checkpoint contains that
+        // row again.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.pass_lasting();
     }
 
-    /// See [`crate::Topic::redate`].
+    /// Corrects the times of the rows from the log entry `first_index` on. See [`crate::Topic::redate`].
     pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         self.change_times(first_index, |row| {
             (correct(row.log_index, row.clock_ms), row.ttl_ms)
@@ -253,8 +254,8 @@ impl Table {
             }
             self.rows.push(row.numbers(key_id(numbers)));
         }
-        // Make the next segment save all rows from the first changed row (`unsaved`) on. If an earlier segment has
-        // saved such a row, list the row in `removed` to discard the old version.
+        // The next checkpoint must save all rows again, starting at `unsaved`, the first changed row. Rows that an
+        // earlier checkpoint has saved are also listed in `removed`, so that their old versions are discarded.
         let offsets = self.rows.within(unsaved..u64::MAX).map(|[offset, ..]| offset);
         self.removed
             .extend(offsets.take_while(|offset| *offset <= self.saved_offset));
@@ -304,8 +305,8 @@ impl Table {
         self.starting_at(start).nth(few_rows()).is_none()
     }
 
-    /// A fast [`Self::trim`] that copies the remaining rows into a new table, and returns the old table. Does nothing
-    /// and returns `None` if the table is small or many rows would remain.
+    /// A faster alternative to [`Self::trim`]: replaces this table with a copy of the rows from `start` on, and returns
+    /// the old table. Does nothing and returns `None` if the table is small or many rows would remain.
     pub(super) fn keep_few_from(&mut self, start: u64) -> Option<Self> {
         if self.records() <= 2 * few_rows() as u64 || !self.has_few_from(start) {
             return None;

@@ -12,7 +12,8 @@ use crate::{
     weight::weight,
 };
 
-/// A change to every topic. It runs in steps that release the state's lock, but no other entry is applied in between.
+/// A pass that changes every topic while one log entry is applied. The state's lock is released between the steps of
+/// the pass, but no other entry is applied until the pass ends.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Walk {
     /// Retention has deleted the records up to this entry.
@@ -144,7 +145,7 @@ impl UpkeepState {
         }
     }
 
-    /// Deletes the log up to the index segment that ends at `last_index`.
+    /// Cuts the log: deletes all entries up to and including `last_index`, which is the end of an index segment.
     fn cut_log(&mut self, last_index: u64, cut_entry: Option<u64>, index: &mut Index) {
         if !mutant::breaks(Invariant::Chunks) {
             self.chunks.cut(last_index);
@@ -156,8 +157,8 @@ impl UpkeepState {
     }
 }
 
-/// Returns the weight of a chunk, with the same record sizes as `read/survey.rs` uses. With other sizes, a fully live
-/// chunk could look partly deleted, and cleaning would copy it for ever.
+/// Returns the *weight* (estimated size) of a chunk's records. The estimate must match the one in `read/survey.rs`.
+/// Otherwise a fully live chunk could look partly deleted, and cleaning would copy it for ever.
 fn weight_of(chunk: &Chunk, topics: &Topics) -> u64 {
     let sizes = chunk.records.iter().map(|copied| {
         let topic = topics.get(&copied.record.topic);

@@ -38,7 +38,8 @@ pub(crate) struct Write {
 /// Which leader may receive the records, and how long they wait for such a leader.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
-    /// The leader that this node knows now, without waiting. This is for clients that try another node after a refusal.
+    /// Sends to the currently known leader, and does not wait for an election. Meant for clients that try another node
+    /// after a refusal.
     Known,
     /// A leader that has a majority, and whose link with this node works in both directions. The value is the deadline
     /// for finding such a leader.
@@ -56,7 +57,8 @@ pub(crate) struct Pending {
     deletions: Option<Box<Deletions>>,
 }
 
-/// The submitted records whose effect may take further log entries.
+/// Lists the submitted records that cause deletions or dead letters. That work can continue over later log entries, and
+/// `Pending::result` waits for it.
 struct Deletions {
     replica: Arc<Replica>,
     /// `(index in the submission, topic)` for each change of a topic or stream.
@@ -159,8 +161,8 @@ impl Broker {
 }
 
 impl Pending {
-    /// Waits for the commit, and for the deletions and dead letters that the records ask for. Also returns how long the
-    /// commit took.
+    /// Waits until the records are committed, and until any deletions and dead letters that they cause are complete.
+    /// Returns `(result, duration of the commit)`.
     pub(crate) async fn result(self) -> (PublishResult, Duration) {
         let result = timeout_at(self.submitted_at + COMMIT_TIMEOUT, self.result).await;
         let mut result = result.ok().and_then(Result::ok).unwrap_or(PublishResult::Unknown);

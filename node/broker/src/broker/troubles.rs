@@ -1,4 +1,5 @@
-//! Samples all groups and NATS consumers regularly, so that a scrape of the metrics only reads the result.
+//! Checks all groups and NATS consumers for trouble at regular intervals. A scrape of the metrics then only reads the
+//! latest result, and need not visit the consumers.
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
@@ -23,7 +24,8 @@ use crate::{
 
 /// The shortest and the longest pause between two rounds. An idle node waits for the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// The pause between two rounds is the last round's duration times this factor, clamped to `PAUSES`.
+/// After each round of sampling, the task pauses this many times as long as the round took, which limits its CPU use.
+/// `PAUSES` gives the shortest and longest pause.
 const PAUSE_FACTOR: u32 = 100;
 /// In one round, the leader reads at most `MOST_READS` records to learn their publish times, and stops after
 /// `READ_TIME`.
@@ -32,8 +34,9 @@ const READ_TIME: Duration = Duration::from_millis(20);
 /// A round looks at this many lanes of a group.
 const SAMPLED_LANES: usize = 1_000;
 
-/// Counts the jobs that were lost before this node started. This must happen before the first round of sampling,
-/// because records that expired during an outage are deleted as soon as there is a leader.
+/// Counts the jobs that were lost before this node started. The first round of sampling would be too late for this
+/// count: records that expired during an outage are deleted as soon as there is a leader, and those losses must be
+/// reported as new.
 fn earlier_losses(replica: &Replica) -> Losses {
     let state = replica.state.read();
     let losses = state
@@ -172,7 +175,7 @@ async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], fi
 }
 
 impl Broker {
-    /// Keeps the list of the groups in trouble up to date. Runs as long as the runtime.
+    /// Keeps track of which groups are in trouble. Runs until the node shuts down.
     pub async fn watch_groups(self: Arc<Self>) {
         let (replica, [shortest, longest]) = (self.loaded().await, PAUSES);
         let began_ms = replica.cluster_clock.moment().corrected_us / 1_000;
@@ -181,8 +184,8 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // If this node started without groups, count the earlier lost jobs only now. While catching up, the node may
-        // have copied the cluster's whole history, whose losses are not new.
+        // Jobs that were lost before this node started must not be reported as new. If the node started without groups,
+        // count those jobs only now, because catching up may have copied the cluster's whole history.
         let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {

@@ -1,8 +1,8 @@
 //! Finds out which jobs have reached the worker of a member.
 //!
-//! A node sees no difference between a handler that blocks its process and a process that is frozen. It can only tell whether the
-//! worker gave a sign of life after a job was sent, or just before. If so, the worker may be busy with that job. If not, it was
-//! frozen or blocked already, and has not seen it.
+//! A node sees no difference between a handler that blocks its process and a process that is frozen. It can only tell
+//! whether the worker gave a sign of life after a job was sent, or just before. If so, the worker may be busy with that
+//! job. If not, the worker was already frozen or blocked, and has not seen the job.
 
 use std::time::Duration;
 
@@ -92,8 +92,8 @@ impl Contact {
         signs.hear(now);
     }
 
-    /// Notes the answers of a member that holds no job now. Otherwise its last answer would be noticed only when the
-    /// next job is sent, and would be mistaken for a fresh sign of life.
+    /// Checks for new answers when the member has no jobs left. Without this check, the member's last answer would be
+    /// noticed only when the next job is sent, and would be mistaken for a fresh sign of life.
     pub(super) fn note_idle(&self, ended: Ends, now: Instant) {
         self.signs.lock().follow_answers(ended, now);
     }
@@ -123,8 +123,8 @@ impl Contact {
         signs.follow_answers(ended, now);
         match signs.habit {
             Habit::Silent => None,
-            // The worker has received its oldest job, and that job's handler may be blocking it. Give no jobs back,
-            // because the worker would still run them later.
+            // The worker has received its oldest job, and that job's handler may be blocking the worker's process.
+            // Return none of the worker's jobs to the group, because the worker would still run them later.
             Habit::Pings if oldest <= signs.reached => None,
             Habit::Pings | Habit::Confirms => Some(signs.reached),
         }

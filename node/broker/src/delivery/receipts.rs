@@ -14,7 +14,7 @@ pub struct Receipts {
     tag: u64,
 }
 
-/// A receipt as a client gets it.
+/// A receipt together with its group's hash. It formats as the text that clients receive.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceiptText {
     tag: u64,

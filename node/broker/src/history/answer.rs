@@ -31,8 +31,8 @@ impl Histories {
         })
     }
 
-    /// Returns the mark of each log index in `at`. An index that is not yet committed and flushed is replaced by the
-    /// last index that is.
+    /// Returns the mark of each log index in `at`. Each index is first capped at the last entry that is both committed
+    /// and flushed.
     pub(crate) async fn marks(&self, at: Vec<u64>) -> io::Result<Vec<Option<Mark>>> {
         let Some(last) = self.log.durable_committed() else {
             return Ok(vec![None; at.len()]);
@@ -43,9 +43,9 @@ impl Histories {
         read.await?
     }
 
-    /// Returns the log indexes, up to `last`, at which to compare single entries of two logs. This is the fallback when
-    /// the logs' hashes cannot be compared. The first entries of the last term are included, because their marks remain
-    /// available after the entries are deleted.
+    /// Returns a sample of the log indexes up to `last`. If the hashes of two logs cannot be compared, the nodes
+    /// compare the entries at these indexes instead. The first entries of the last term are included, because their
+    /// marks remain available after the entries are deleted.
     pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
         let mut at = samples(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

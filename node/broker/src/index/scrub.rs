@@ -122,7 +122,8 @@ impl Index {
         self.is_cut_lost.load(Relaxed)
     }
 
-    /// Waits until [`Self::take_repairs`] or [`Self::is_cut_lost`] has news. Only one task may wait.
+    /// Waits until damage is found. [`Self::take_repairs`] and [`Self::is_cut_lost`] then give the details. Only one
+    /// task may wait at a time.
     pub(crate) async fn await_damage(&self) {
         self.damage_found.notified().await;
     }

@@ -15,7 +15,7 @@ const FIRST_LINE: &str = "NATS/1.0";
 /// Headers to add to a block.
 pub type Added<'a> = &'a [(&'a str, &'a dyn Display)];
 
-/// Returns the keys and values of a block. Skips lines of another form.
+/// Returns the `(key, value)` pairs of a header block. Skips lines that are not of the form `Key: value`.
 pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let ends = memchr::memchr_iter(b'\n', block).chain([block.len()]);
     let lines = ends.scan(0, |start, end| {
@@ -41,7 +41,7 @@ pub fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
     Some((value, without(block, is_it)))
 }
 
-/// Returns a block without the headers whose names meet a condition.
+/// Returns a copy of `block` without the headers for whose name `is_it` returns true.
 pub fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let lines = block.split_inclusive(|byte| *byte == b'\n');
     let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(&is_it));
@@ -53,13 +53,14 @@ pub fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     }
 }
 
-/// Returns the keys and values that are UTF-8.
+/// Returns the `(key, value)` pairs of a header block, skipping headers that are not valid UTF-8.
 fn parse(block: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     fields(block).filter_map(|(key, value)| str::from_utf8(key).ok().zip(str::from_utf8(value).ok()))
 }
 
-/// Converts a header block for storage. Returns `(headers that are valid in a record, raw block)`. The raw block is
-/// `None` if the headers reproduce it byte for byte.
+/// Converts a header block for storage, and returns `(headers, raw_block)`. `headers` has only the headers that are
+/// valid in a record. `raw_block` is a copy of `block`, or `None` if formatting `headers` reproduces `block` byte for
+/// byte.
 pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
     let mut headers = Vec::new();
     for (key, value) in parse(block).take(MAX_HEADERS) {
@@ -81,7 +82,8 @@ pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
     (headers, (!is_exact).then(|| Bytes::copy_from_slice(block)))
 }
 
-/// Returns the block of a record with the `added` headers. It is empty if there are no headers at all.
+/// Builds the header block for `record`, from its own headers and the `added` ones. The block is empty if there are no
+/// headers at all.
 pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
     let kept = record
         .extras()
@@ -147,7 +149,7 @@ pub fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
     with(of_record(record, place), added)
 }
 
-/// Returns the block of a status such as `404 No Messages`.
+/// Builds a header block whose first line carries a status, such as `404 No Messages`.
 pub fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
     let mut block = format!("{FIRST_LINE} {}", status.replace(['\r', '\n'], " ")).into_bytes();
     finish(&mut block, headers.iter().copied());
@@ -182,8 +184,8 @@ fn render(headers: &[(String, String)], room: usize) -> Vec<u8> {
         for part in ["\r\n", key, ": "] {
             block.extend_from_slice(part.as_bytes());
         }
-        // Replace line breaks with spaces. Wiber's own clients may put them into a value, where they would begin
-        // another header.
+        // Replace line breaks with spaces. Wiber's own protocol allows line breaks in a header value, but in NATS a
+        // line break would begin another header.
         block.extend(
             value
                 .bytes()
@@ -194,7 +196,7 @@ fn render(headers: &[(String, String)], room: usize) -> Vec<u8> {
     block
 }
 
-/// Ends the last line of `block`, and adds headers and the empty line.
+/// Completes `block`: terminates its last line, then appends `headers` and the final empty line.
 fn finish<'a>(block: &mut Vec<u8>, headers: impl Iterator<Item = (&'a str, impl Display)>) {
     for (key, value) in headers {
         write!(block, "\r\n{key}: {value}").expect("a vector takes any bytes");

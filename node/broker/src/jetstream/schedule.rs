@@ -46,8 +46,8 @@ impl Schedule {
         schedule.ok_or(ApiError::new(400, 10189, "message schedules pattern is invalid"))
     }
 
-    /// Returns the first run after `now_us` of a repeating schedule that was last due at `due_us`. Missed runs are
-    /// skipped.
+    /// Returns the time of the schedule's next run after `now_us`, or `None` if there is none. `due_us` is the due time
+    /// of the previous run. Missed runs are skipped.
     fn next(&self, due_us: i64, now_us: i64) -> Option<i64> {
         match self {
             Self::At(_) => None,
@@ -72,7 +72,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>, now_us: i64) {
 }
 
 impl Target {
-    /// Checks the headers that begin or end a schedule.
+    /// Validates the headers with which a message creates or cancels a schedule.
     pub(crate) fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
         let is_enabled = || {
             require(

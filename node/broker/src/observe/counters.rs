@@ -23,7 +23,7 @@ pub struct Counters {
     pub delivered: AtomicU64,
     pub connections_open: AtomicU64,
     pub connections_total: AtomicU64,
-    /// The memory of the output that waits for the clients of all ports.
+    /// The number of bytes that are buffered for sending to clients, across all ports.
     pub output_bytes: AtomicUsize,
     /// The number of clients of all ports that were disconnected because they read too slowly.
     pub slow_clients: AtomicU64,
@@ -45,9 +45,9 @@ pub struct Counters {
     pub nats_dropped: AtomicU64,
     /// The number of NATS clients that were disconnected because they read too slowly.
     pub nats_slow_consumers: AtomicU64,
-    /// The messages of streams that were sent to NATS clients.
+    /// The number of stream messages that were sent to NATS clients.
     pub nats_deliveries: AtomicU64,
-    /// For each record of this node's clients, the time until it was committed or timed out.
+    /// The latency of each record that a client published on this node, measured until the commit or the timeout.
     pub publish_times: Histogram,
     /// For each batch that this node proposed, the time until it was applied.
     pub commit_times: Histogram,
@@ -73,7 +73,7 @@ pub fn count_many(counter: &AtomicU64, many: usize) {
     counter.fetch_add(many as u64, Relaxed);
 }
 
-/// Subtracts 1 from `counter`, which must count things that are open now, such as [`Counters::connections_open`].
+/// Decrements `counter`, which must be a gauge, such as [`Counters::connections_open`].
 pub fn uncount(counter: &AtomicU64) {
     counter.fetch_sub(1, Relaxed);
 }

@@ -1,5 +1,5 @@
-//! Reads all live records of a log entry or a chunk, whatever their topics. These functions block on the disk, and lock
-//! the state only in between.
+//! Reads all live records of a log entry or a chunk, whatever their topics. These functions block on disk reads, but
+//! never hold the state's lock during a read.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -72,8 +72,8 @@ impl LiveReader {
         }
     }
 
-    /// Returns the live records that were first written to an applied entry, including delayed ones. Fails with
-    /// `NotFound` if the entry was deleted in the meantime.
+    /// Returns the live records of `entry`, including delayed records, but no copies made by cleaning. The entry must
+    /// already be applied. Fails with `NotFound` if the entry was deleted in the meantime.
     pub(crate) fn in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
         let Change::Records(batch) = Change::decode(entry).map_err(invalid)? else {
             return Ok(Vec::new());

@@ -92,8 +92,8 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
         match now.leader {
             Some(leader) => {
                 count(&board.local.counters.leader_changes);
-                // Log nothing while the membership is unknown. A founding node can hear its leader that early, and logs
-                // its new role once the membership arrives.
+                // Log nothing while the membership is unknown. A node of a new cluster can hear from the leader before
+                // it receives the membership. It logs its new role once the membership arrives.
                 if now.role != Role::Leader && now.role == seen.role && state.voters().next().is_some() {
                     tracing::info!(target: "raft", "follows {} in term {}", name(leader), now.term);
                 }

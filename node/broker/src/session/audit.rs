@@ -87,8 +87,9 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // This session may just have deleted the topic. So require that none of its changes is unanswered, wait until
-        // this node has applied them, and then check again.
+        // This session may just have deleted the topic, which the local state might not show yet. So require that all
+        // of the session's changes are answered, wait until this node has applied them, and check again that the topic
+        // exists.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()

@@ -1,4 +1,4 @@
-//! A user's access to the messages of NATS consumers, whoever has created them.
+//! Gives a user access to the messages of NATS consumers, including consumers that other users have created.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::{
     rights::{Forbidden, Rights, SubjectUse, TopicRight},
 };
 
-/// The rights of a user who may read only some subjects of a stream. A consumer's filters can change while a pull of that
-/// user waits, so the pull carries these rights.
+/// The rights of a user who may read only some subjects of a stream. A consumer's filters can change while a pull of
+/// that user waits, so the pull keeps these rights to check the new filters against them.
 pub struct SubjectLimit {
     rights: Rights,
     stream: Arc<Target>,
@@ -54,7 +54,8 @@ impl Session {
         })
     }
 
-    /// Returns a consumer in order to receive its messages, or `None` if this node does not know it.
+    /// Returns the handle through which the user receives a consumer's messages, or `None` if this node does not know
+    /// the consumer.
     pub fn consumer(&self, stream: &str, name: &str) -> Result<Option<Arc<NatsConsumer>>, Forbidden> {
         self.rights.check_topic(TopicRight::Subscribe, stream)?;
         let Some(consumer) = self.broker.consumer(stream, name) else {
@@ -64,14 +65,14 @@ impl Session {
         Ok(Some(consumer))
     }
 
-    /// Fails unless the user may read all that a consumer delivers.
+    /// Fails unless the user has the right to read every message that the consumer `name` can deliver.
     pub fn check_consumer(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
         self.rights.check_topic(TopicRight::Subscribe, stream)?;
         self.check_consumer_subjects(stream, name)
     }
 
-    /// Checks that the user may read the subjects in a consumer's filters. If the consumer is unknown, its filters are
-    /// too, so the user must be allowed to read all subjects of the stream.
+    /// Checks that the user may read the subjects in a consumer's filters. If this node does not know the consumer, the
+    /// user must be allowed to read all subjects of the stream.
     fn check_consumer_subjects(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
         if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The records of single jobs: reading, searching, awaiting, retrying and cancelling them.
+//! Lets a user read, search, await, retry and cancel individual jobs.
 //!
 //! A user with only the right to publish to a queue can still wait for and cancel their own jobs.
 
@@ -58,7 +58,7 @@ impl Session {
         .await
     }
 
-    /// Stores the worker's description, which this session's later joins and pulls carry.
+    /// Stores the worker's description. The session attaches it to every later request to join a group or to pull jobs.
     pub fn name_worker(&self, worker: WorkerInfo) {
         *self.memory.worker.lock() = Some(Arc::new(worker));
     }
@@ -159,7 +159,7 @@ impl Session {
         Ok(Some(record))
     }
 
-    /// Does one step of a search, with a strong read.
+    /// Returns the next page of the jobs that match `filter`. This is a strong read.
     pub async fn search_jobs(
         &self,
         queue: &str,
@@ -215,7 +215,7 @@ impl Session {
         result
     }
 
-    /// Does one step of retrying or cancelling the jobs that a filter selects.
+    /// Retries or cancels the next batch of the jobs that match `filter`.
     pub async fn steer_jobs(
         &self,
         queue: &str,
@@ -324,9 +324,9 @@ impl Session {
         exists.then_some(replica).ok_or(NO_QUEUE)
     }
 
-    /// Checks the right `used`, and returns `None` if the user has it. If `owners_may` is set, a user who may only
-    /// publish gets `Some(refusal)` instead of an error. The caller must then allow the user's own jobs, and return
-    /// `refusal` for all other jobs.
+    /// Checks whether the user has the right described by `used`, and returns `None` if so. A missing right is an
+    /// error, with one exception: if `owners_may` is set and the user may publish, returns `Some(refusal)`. The caller
+    /// must then allow access to the user's own jobs, and return `refusal` for all other jobs.
     pub(super) async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,

@@ -77,7 +77,7 @@ impl Stamper {
         }
     }
 
-    /// Creates the record of a change to a topic. `id` is the client's id.
+    /// Creates the record of a change to a topic. `id` is the id that the client gave to this request, if any.
     pub fn topic_op(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, op: TopicAction) -> Record {
         let extras = Extras {
             topic_op: Some(op),

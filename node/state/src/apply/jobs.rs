@@ -143,8 +143,8 @@ impl State {
             JobEvent::Ended(state) => self.end_job(number, slot, state),
             JobEvent::Redriven => self.reopen(number, slot),
             JobEvent::Dropped => {
-                // Cancel the job only if it is still dead. The group may have been moved back since the job died, and
-                // have run it again.
+                // Cancel the job only if it is still dead. The job may have run again since it died, if the group's
+                // position was reset to an earlier offset.
                 if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
                     && self.open_job(number, offset, self.clock_ms).is_none()
                 {
@@ -173,8 +173,8 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // Drop an old attempt before adding the new one, not after. The new attempt may be withdrawn as unsent, and
-            // the card must then still have `KEPT_RUNS` attempts.
+            // Trim the list to `KEPT_RUNS` before adding the new attempt, not after. If the job is never sent, the new
+            // attempt is withdrawn, and the card must still have `KEPT_RUNS` earlier attempts.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
             card.runs.push(Run {
                 start_ms: card.since_enqueue(date_ms),
@@ -216,7 +216,8 @@ impl State {
         }
     }
 
-    /// Marks an ended job as open again, because it was redriven or its group was moved back.
+    /// Marks an ended job as open again, because it was redriven or its group's position was reset to an earlier
+    /// offset.
     fn reopen(&mut self, number: u64, slot: Slot) {
         let (loses_name, mut end) = (self.is_name_taken(number, slot), None);
         let card = self.jobs.cards.edit(number, slot, |card| {
@@ -232,7 +233,8 @@ impl State {
         self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));
     }
 
-    /// Records that a job is done, cancelled or lost, and frees its unique name. No worker may still have the job.
+    /// Records that a job is done, cancelled or lost, and frees its unique name. The caller must ensure that no worker
+    /// still holds the job.
     fn end_job(&mut self, number: u64, slot: Slot, state: JobState) {
         let date_ms = self.now().date_ms;
         let outcome = if state == JobState::Done {

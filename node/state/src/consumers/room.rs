@@ -11,8 +11,8 @@ use crate::sorted::recount;
 /// [`ASSURED`] pending. From log format 4 on, the retrying jobs of groups do not count.
 const MAX_PENDING: u64 = 1_000_000;
 const ASSURED: u64 = 1_000;
-/// While this many jobs retry in the cluster, the groups with the most retrying jobs deliver no new jobs. At 1.5 times this
-/// number, every group with at least [`ASSURED`] retrying jobs stops, too.
+/// The cluster's limit of retrying jobs. At the limit, the groups with the most retrying jobs stop delivering new jobs.
+/// At 1.5 times the limit, every group with at least [`ASSURED`] retrying jobs also stops.
 const MAX_RETRYING: u64 = 2_000_000;
 /// The bucket width of the histogram that ranks groups by their retrying jobs. A count is rounded down to a multiple of
 /// `STEP`, or to a power of two if the count is below `STEP`.
@@ -44,7 +44,7 @@ pub(crate) struct Loads {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     pending: u64,
-    /// A group with this many retrying jobs delivers no new ones.
+    /// The limit of retrying jobs for each group. A group that reaches it delivers only retries, and no new jobs.
     retrying: u64,
     /// Whether lanes with few retrying jobs are exempt from the `retrying` limit, and keep delivering when their group
     /// reaches it.
@@ -57,7 +57,7 @@ pub(crate) struct Room {
 pub(crate) struct LaneRoom {
     /// Whether the consumer may deliver new jobs, as opposed to only retries.
     pub takes_new: bool,
-    /// The consumer's number of retrying jobs, if that number has reached `Room::retrying`.
+    /// The consumer's number of retrying jobs, if it has reached the limit `Room::retrying`. `None` below that limit.
     pub crowding: Option<u64>,
 }
 
@@ -109,8 +109,8 @@ impl Room {
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Like [`Self::for_new`], for a consumer with lanes. Lanes with few retrying jobs may continue when the other lanes must
-    /// stop.
+    /// Like [`Self::for_new`], for a consumer with lanes. When the limit of retrying jobs is reached, lanes with few
+    /// retrying jobs may still start new jobs.
     pub(crate) fn for_lanes(self, load: Load, max_pending: u64) -> LaneRoom {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
         LaneRoom {

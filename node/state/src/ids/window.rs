@@ -97,7 +97,7 @@ pub struct DedupWindow {
     /// Maps the key of each id in the queue to the id's number. The map is split into several tables, to keep each
     /// rehash short.
     numbers: Box<[HashTable<u64>; TABLES]>,
-    /// For each producer, the highest sequence number that has left the queue.
+    /// For each producer, the highest sequence number among the ids that the window has forgotten.
     pub producers: Forgotten,
 }
 
@@ -281,8 +281,9 @@ fn hash_parts(parts: &[&[u8]]) -> blake3::Hash {
     blake3::hash(&joined[..len])
 }
 
-/// Chooses the table of a key, by bits of the hash that the tables do not use. The first table gets half as many keys as the
-/// last, so that the tables do not all grow at the same moment.
+/// Returns the index of the hash table that stores `key`. The choice uses hash bits that the tables themselves ignore.
+/// The distribution is deliberately uneven, so that the tables do not all grow at the same moment: the first table gets
+/// half as many keys as the last.
 fn table_of(key: Key) -> usize {
     const ONE: u64 = 1 << 16;
     let x = (hash_key(key) >> 32) % ONE;
@@ -290,7 +291,8 @@ fn table_of(key: Key) -> usize {
     usize::try_from(table).unwrap_or_default()
 }
 
-/// Hashes both words of a key. The first word is the same for all numbered ids of a producer in a topic.
+/// Combines both 64-bit words of `key` into one hash. The first word alone is not enough: ids in a topic that differ
+/// only in their sequence number share that word.
 fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -300,8 +302,8 @@ fn hash_key(key: Key) -> u64 {
 pub(crate) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {
-        // Ignore the fields that depend on the sender or the verb, so that a job without options hashes like a plain
-        // message.
+        // Ignore the fields that depend on the user or on the protocol command, so that a job without options hashes
+        // like a plain message.
         let terms = extras.terms().map(|terms| Terms {
             user: None,
             may_manage: false,
@@ -329,7 +331,8 @@ pub(crate) fn content(record: &Record) -> u64 {
     word(&hasher.finalize().as_bytes()[..8])
 }
 
-/// Returns a record without the headers of W3C Trace Context. A retry is sent from another span, so these headers differ.
+/// Returns `record` without its W3C Trace Context headers. A retry is sent from another tracing span, so these headers
+/// would make it look like a different message.
 pub(crate) fn without_trace(record: &Record) -> Cow<'_, Record> {
     let is_of_trace = |(name, _): &(String, String)| name == "traceparent" || name == "tracestate";
     let mut record = Cow::Borrowed(record);

@@ -18,8 +18,8 @@ use crate::{
     topic::{Ends, Topic},
 };
 
-/// `(last offset, log index of the newest record)` of a topic that is completely in the backup. The restore may replace
-/// the topic while it matches this stamp.
+/// Identifies the version of a topic that the backup contains in full: `(last offset, log index of the newest record)`.
+/// A restore may replace a topic that still matches its stamp, because the backup has all of its records.
 pub(crate) type Stamp = (u64, u64);
 
 /// Returns whether `topic` still matches `stamp`: it has no new record and was not recreated. False if `stamp` is
@@ -32,8 +32,8 @@ pub(crate) fn has_stamp(topic: &Topic, stamp: Option<Stamp>) -> bool {
 /// them.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty or match its
-    /// stamp.
+    /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty, or unchanged
+    /// since the backup according to its `Stamp`.
     Begin {
         topics: BTreeMap<Arc<str>, Option<Stamp>>,
         replaces: bool,
@@ -65,7 +65,8 @@ pub(crate) enum Part {
         id: u64,
         join: Join,
     },
-    /// The next children of a join. Here a child's `number` is an index into the sorted topics of the restore.
+    /// The next batch of children of the join `id`. A child's `number` is not a register number here: it is the index
+    /// of the child's queue in the restore's sorted list of topics.
     Children {
         id: u64,
         children: Vec<Child>,
@@ -81,7 +82,7 @@ pub(crate) enum Part {
     /// Resumes the remaining work (the `Chore`) of the join with this id. That work is paused until the groups are
     /// restored.
     Chore(u64),
-    /// Delayed messages come after `Open`, because they may be due at once.
+    /// Restores one delayed message. These parts are sent after `Open`, because the message may be due at once.
     Delayed {
         due: Due,
         content: u64,
@@ -113,8 +114,8 @@ pub(crate) struct Message {
     pub is_light: bool,
 }
 
-/// The groups, joins and topic ends of a restore. They refer to records and cards, so `Part::Open` installs them
-/// together after those have arrived.
+/// The data that a restore installs last: the groups, the joins, and each topic's last offset and deletion counters.
+/// This data refers to records and cards, so `Part::Open` installs it after the records and cards have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Opening {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.

@@ -1,5 +1,5 @@
-//! Lets the messages of streams age by cluster time. The replicated clock pauses while there is no leader, but a session or a
-//! lease must still expire on time.
+//! Lets the messages of streams age by cluster time. The replicated clock pauses while there is no leader, but a
+//! message that an application uses as a login session or a lease must still expire on time.
 //!
 //! Each record carries the cluster time of its arrival. The *lead* is that time minus the replicated clock. Any growth
 //! of the lead is *downtime*, which streams add to the ages of their messages. Only times from synchronised nodes
@@ -18,7 +18,8 @@ use crate::{
     now::Now,
 };
 
-/// The leader writes the time to the log once the uncounted downtime exceeds this.
+/// How much downtime may stay uncounted. Beyond this, the leader writes the current cluster time to the log, so that
+/// the downtime is counted.
 const LATE_MS: i64 = 50;
 /// If cluster time is this much earlier than the state expects, it counts as having been set back.
 const SET_BACK_MS: i64 = 1_000;
@@ -93,7 +94,8 @@ impl ClusterTime {
     }
 }
 
-/// Returns `[minimum, maximum]` of how far `time_us` is ahead of the replicated clock, given its error bound.
+/// Returns `[minimum, maximum]` of the lead: how many milliseconds the cluster time `time_us` is ahead of the
+/// replicated clock `clock_ms`. `error_us` is the error bound of `time_us`.
 fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
     [
         time_us.saturating_sub_unsigned(error_us),

@@ -66,7 +66,8 @@ impl Streams {
         self.news.push(News::Advisory(advisory));
     }
 
-    /// Reports a record that is about to be stored, if its stream republishes.
+    /// Queues a record for republishing to core NATS subscribers, if its stream has that setting. Called just before
+    /// the record is stored.
     pub(crate) fn republish(&mut self, record: &Record, topics: &Topics) {
         if self
             .get(&record.topic)

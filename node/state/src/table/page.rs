@@ -144,7 +144,7 @@ impl<const N: usize> Page<N> {
             .sum()
     }
 
-    /// Returns the first slot whose first number is at least `key`.
+    /// Returns the first slot whose value in column 0 is at least `key`.
     pub(super) fn slot_from(&self, key: u64) -> usize {
         if let Column {
             base,

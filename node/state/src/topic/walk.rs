@@ -85,8 +85,9 @@ impl Topic {
         }
     }
 
-    /// Returns the keys that may match `filter`, in sorted order, starting after the key `after`. A key that does match
-    /// comes with the offsets of its records.
+    /// Returns `(key, versions)` for each key that begins with the literal prefix of `filter`, in sorted order,
+    /// starting after the key `after`. `versions` has the offsets of the key's records, or is `None` if the key does
+    /// not match the whole filter.
     pub fn keys_matching<'a>(
         &'a self,
         filter: &'a Pattern,

@@ -16,7 +16,7 @@ use crate::jetstream::config::ConsumerConfig;
 
 /// The NATS side of a node, see [`crate::NatsNode::attach`].
 pub trait NatsPort: Send + Sync {
-    /// Returns an empty list of receivers for a further consumer.
+    /// Creates the `Receivers` of one consumer, initially empty.
     fn receivers(self: Arc<Self>) -> Box<dyn Receivers>;
 
     /// Returns whether the last check has found this node behind the leader.
@@ -29,14 +29,16 @@ pub trait NatsPort: Send + Sync {
     /// is the body.
     fn republish(&self, subject: &str, header_bytes: usize, message: &[u8]);
 
-    /// Notes that streams or consumers have changed.
+    /// Tells the port that streams or consumers have changed.
     fn streams_changed(&self);
 
-    /// Notes whether this node leads. Only the leader pushes a consumer's messages into a stream.
+    /// Tells the port whether this node is the leader. If a replicated push consumer delivers only into a stream, and
+    /// to no subscriber, only the leader makes those deliveries.
     fn set_leading(&self, leads: bool);
 }
 
-/// The pulls of one consumer that wait on this node. The subscription of a push consumer is a pull without an end.
+/// The pulls of one consumer that wait on this node. The subscription of a push consumer is treated as a pull that
+/// never ends.
 ///
 /// The broker may call these methods while it holds the consumer's lock. So no method except [`Self::run`] may take
 /// that lock.
@@ -64,10 +66,11 @@ pub trait Receivers: Any + Send + Sync {
     /// client. `None` stops watching.
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>);
 
-    /// Counts the pulls whose clients still listen, without the subscription of a push consumer.
+    /// Counts the pulls whose clients are still listening. A push consumer's subscription is not counted.
     fn count_pulls(&self) -> usize;
 
-    /// Forgets the pulls whose clients have left. Returns whether any pull was waiting before.
+    /// Forgets the pulls whose clients have left. Returns whether there were any pulls before this call, abandoned or
+    /// not.
     fn forget_abandoned(&self) -> bool;
 
     fn end(&self, reason: Ending);
@@ -102,7 +105,7 @@ pub struct Wants {
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
-    /// Whether all pulls are no-wait pulls that have got no message yet. They only check whether one is available.
+    /// Whether the clients are only polling: every pull is a no-wait pull, and none has received a message yet.
     pub only_look: bool,
     pub first: FirstPull,
 }

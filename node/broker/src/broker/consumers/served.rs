@@ -26,7 +26,7 @@ pub struct NatsConsumer {
     pub(super) port: Arc<dyn NatsPort>,
     pub(crate) receivers: Box<dyn Receivers>,
     pub(super) key: Key,
-    /// The id of a replicated consumer, or the id of a local consumer's stream.
+    /// For a replicated consumer, the consumer's id. For a local (unreplicated) consumer, the id of its stream.
     pub(super) id: u64,
     pub(super) is_local: bool,
     /// Lock order: take this lock before those of the replicated state and of the receivers.
@@ -41,7 +41,7 @@ pub struct NatsConsumer {
     ended: CancellationToken,
 }
 
-/// What only this node knows of a consumer.
+/// The part of a consumer's state that is not replicated, and exists only on this node.
 pub(super) struct Own {
     /// The state of a local consumer.
     pub local: Option<Consumer>,
@@ -118,12 +118,13 @@ impl NatsConsumer {
         self.has_demand.notify_one();
     }
 
-    /// Returns the signal that makes the task ask its receivers for their demand again.
+    /// Returns the signal that wakes the consumer's delivery task, which then calls `Receivers::demand` again.
     pub fn demand_signal(&self) -> &Arc<Notify> {
         &self.has_demand
     }
 
-    /// Returns whether this is a replicated consumer whose stream has unread messages on this node.
+    /// Returns whether this node's copy of the stream has messages beyond the consumer's position. Always false for a
+    /// local (unreplicated) consumer.
     pub fn has_unread(&self) -> bool {
         let is_behind = |consumer: &Consumer, state: &State| {
             consumer.next_offset() <= state.topics.high_watermark(&self.key.topic)

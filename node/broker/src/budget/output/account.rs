@@ -1,4 +1,5 @@
-//! One connection's share of the output budget, for output that can wait before it is read from the log.
+//! One connection's share of the node's memory budget for output. It covers records that can stay unread in the log
+//! until the budget has room for them.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -18,16 +19,16 @@ use crate::observe::counters::Counters;
 /// The default amount of memory reserved for reading one page. It fits the largest record plus the protocol line made
 /// from that record.
 pub(super) const READ_BYTES: usize = 2 << 20;
-/// A connection reads no further page ahead while it holds this much.
+/// A connection stops reading pages ahead from the log while it has this many bytes of unsent output.
 const AHEAD_BYTES: usize = 8 << 20;
 /// While the output of all clients exceeds this size, a connection reads a page only after its client has received all
 /// earlier pages.
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// If a client's last output was below this size, its next page counts as small and need not queue behind large reads.
 const SMALL_BYTES: usize = 256 << 10;
-/// The extra time before a client is disconnected, if the node is not writing to the client and so causes the delay
-/// itself. An unlimited time could deadlock: the node may be preparing an answer that needs the memory held by the
-/// unwritten output.
+/// Extra time before a client counts as too slow and is disconnected. It applies while the node is not writing to the
+/// client, because the delay is then the node's fault. The time is limited to avoid a deadlock: the node may be
+/// preparing an answer that needs the memory held by the unwritten output.
 const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
@@ -84,7 +85,7 @@ impl Drop for Room {
 }
 
 impl Account {
-    /// Returns the memory of the output that waits for the client.
+    /// Returns the number of bytes that are buffered for sending to the client.
     pub fn bytes(&self) -> usize {
         self.held.lock().bytes
     }
@@ -108,7 +109,8 @@ impl Account {
         account
     }
 
-    /// Waits until a subscription may read its next page: the client keeps up, and the node has room.
+    /// Waits until a subscription may read its next page. That requires a client that keeps up with its output, and
+    /// free space in the node's output budget.
     pub async fn room_for_page(self: &Arc<Self>) -> Room {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
             return self.room_for_answer(0).await;
@@ -160,7 +162,7 @@ impl Account {
         }
     }
 
-    /// Notes that the client has taken the whole output, which had `bytes`.
+    /// Records that all buffered output has been written to the client. `bytes` is the size of that output.
     pub fn written(&self, bytes: usize) {
         let mut held = self.held.lock();
         (held.is_writing, held.reads_small_pages) = (false, bytes < SMALL_BYTES);
@@ -169,7 +171,7 @@ impl Account {
         }
     }
 
-    /// Waits until the budget ends this connection.
+    /// Waits until the output budget disconnects this client for reading too slowly.
     pub async fn disconnected(&self) {
         self.disconnected.cancelled().await;
     }

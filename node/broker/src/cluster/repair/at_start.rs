@@ -19,12 +19,13 @@ use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
 /// The pause between two questions to the other nodes.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Connecting takes a moment, so the first rounds without an answer are not reported.
+/// The number of initial rounds in which a missing answer from the other nodes is not reported, because connecting to
+/// them takes a moment.
 const QUIET_ROUNDS: u32 = 5;
 /// The other nodes count as a working cluster for this many rounds after their log has grown.
 const WORKING_ROUNDS: u32 = 100;
 
-/// What a repair at the start needs.
+/// The inputs for repairing the log while the node starts.
 pub(crate) struct AtStart<'a> {
     pub log: ClosedLog,
     pub options: &'a LogOptions,
@@ -36,7 +37,8 @@ pub(crate) struct AtStart<'a> {
 }
 
 impl AtStart<'_> {
-    /// Repairs the first `damage` of the log, which `text` describes. Waits while a node that may help does not answer.
+    /// Repairs `damage`, the first damaged range of the log. `text` describes the damage. Keeps waiting as long as a
+    /// node that might have the entries has not answered.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
         self.links.addresses.try_noted();
@@ -118,7 +120,8 @@ impl Others {
     }
 }
 
-/// Returns advice for the operator on how to continue without the entry `from` and lose the least data.
+/// Returns advice for the operator in case the log entry at index `from` cannot be recovered: how to continue with the
+/// least loss of data.
 fn last_resort(from: u64, answers: &Answers) -> String {
     let longer = answers.last.zip(answers.longest.as_ref());
     match longer.filter(|(last, _)| last.index >= from) {

@@ -1,4 +1,4 @@
-//! Finds the position at which the reader of a pattern starts.
+//! Finds the start position for a client that reads all topics that match a pattern.
 
 use wiber_protocol::pattern::Pattern;
 use wiber_state::Topic;
@@ -7,7 +7,7 @@ use super::{Committed, FetchError, LogPlace, damaged, expand_each};
 use crate::{read::live::LiveReader, replica::Replica};
 
 impl Replica {
-    /// Returns the position before the oldest stored record that matches.
+    /// Returns the position just before the oldest stored record whose topic matches `pattern`.
     pub(crate) async fn place_of_start(&self, pattern: &Pattern) -> Result<LogPlace, FetchError> {
         let checked = self.complete_state().await?.upkeep.ages.expired;
         let mut place = LogPlace {
@@ -39,7 +39,8 @@ impl Replica {
     /// Returns the position from which to read the records after the Lamport time `lamport`.
     ///
     /// # Errors
-    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
+    /// Returns [`FetchError::OutOfRange`] if retention may have deleted some of these records. The error's bounds are
+    /// Lamport times, not offsets.
     pub(crate) async fn place_after(&self, pattern: &Pattern, lamport: u64) -> Result<LogPlace, FetchError> {
         let mut place = LogPlace {
             lamport,
@@ -49,7 +50,8 @@ impl Replica {
         self.with_address(place).await
     }
 
-    /// Returns the position from which to read whatever retention has kept after the Lamport time `lamport`.
+    /// Returns the position from which to read the records that are newer than the Lamport time `lamport`. Unlike
+    /// `place_after`, does not fail if retention has deleted some of them, but starts at the oldest remaining one.
     pub(crate) async fn place_of_kept(
         &self,
         pattern: &Pattern,
@@ -63,7 +65,8 @@ impl Replica {
         .await
     }
 
-    /// Sets `place.next_index` to the address from which to read the records after the Lamport time `place.lamport`.
+    /// Fills in `place.next_index`: the log address at which to start reading, in order to get every record that is
+    /// newer than `place.lamport`.
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
@@ -82,7 +85,8 @@ impl Replica {
     /// The log is not sorted exactly by time, so a few of these records may come before that position.
     ///
     /// # Errors
-    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
+    /// Returns [`FetchError::OutOfRange`] if retention may have deleted some of these records. The error's bounds are
+    /// Lamport times, not offsets.
     pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
         let is_older = |record: &Committed| record.record.arrived_us() < corrected_us;
         let older = loop {
@@ -139,7 +143,7 @@ impl Replica {
         Ok(last)
     }
 
-    /// Returns the first copied records from the address `from` on, all from one chunk.
+    /// Finds the first chunk that has records at or after the address `from`, and returns those records.
     async fn first_copies(&self, mut from: u64) -> Result<Vec<Committed>, FetchError> {
         loop {
             let (chunk, first_index) = {
@@ -160,7 +164,8 @@ impl Replica {
         }
     }
 
-    /// Returns the accepted records of the first log entry in `from..end` that has any, without their offsets.
+    /// Finds the first log entry in `from..end` that has accepted records, and returns those records. Their offsets are
+    /// not filled in.
     async fn first_records(&self, mut from: u64, end: u64) -> Result<Vec<Committed>, FetchError> {
         while from < end {
             let index = self.entry_with_records(from).await?;

@@ -34,7 +34,7 @@ impl Session {
         self.audit_schedule("delete schedule", queue, name, delete).await
     }
 
-    /// Pauses or resumes a schedule. The runs that fall into a pause are left out.
+    /// Pauses or resumes a schedule. Runs that become due while the schedule is paused are skipped.
     pub async fn pause_schedule(
         &self,
         queue: &str,
@@ -70,8 +70,8 @@ impl Session {
         self.audit_schedule(action, Some(queue), name, change).await
     }
 
-    /// Enqueues an extra run. The token is part of the job's id, so a repeated request is a duplicate. The default token is
-    /// the current time.
+    /// Enqueues an extra run of the schedule `name`. `token` becomes part of the job's id, so repeating a request with
+    /// the same token enqueues no second job. The default token is the current time.
     pub async fn run_schedule(
         &self,
         queue: &str,

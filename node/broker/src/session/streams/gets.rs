@@ -134,7 +134,8 @@ impl Stream<'_> {
         }
     }
 
-    /// Calls `send` with each message of a batch and its sequence.
+    /// Reads the batch of messages that `request` selects, and calls `send(sequence, record, progress)` for each
+    /// message.
     pub async fn get_batch(
         &self,
         request: &GetRequest,

@@ -1,8 +1,8 @@
 //! Finds out whether this node keeps up with the leader, and sends its NATS clients elsewhere if it does not.
 //!
-//! A NATS client stays with a node as long as its connection lasts, and takes a heartbeat for proof that it has missed
-//! nothing. So while clients are connected, the node regularly asks the leader for a read index and waits until it has
-//! applied that entry. If no leader answers, no other node is known to be better, and the clients stay.
+//! A NATS client stays with a node as long as its connection lasts, and treats a heartbeat as proof that it has missed
+//! no message. So while clients are connected, the node regularly asks the leader for a read index and waits until it
+//! has applied that entry. If no leader answers, no other node is known to be better, and the clients stay.
 
 use parking_lot::Mutex;
 use tokio::{
@@ -21,7 +21,8 @@ const READ_INDEX_TIMEOUTS: u32 = 2;
 struct Known {
     /// Until when the last successful check is valid.
     current_until: Option<Instant>,
-    /// Since when every check has found this node behind.
+    /// When the current series of checks that found this node behind the leader began. `None` if the node is not known
+    /// to be behind.
     behind_since: Option<Instant>,
 }
 
@@ -51,7 +52,8 @@ impl Standing {
         *self.refusal.borrow()
     }
 
-    /// Waits until the clients must leave. The checks run only while somebody waits here, or this node is behind.
+    /// Waits until this node must disconnect its NATS clients. The regular read-index checks run only while a caller
+    /// waits here, or while this node is behind.
     pub async fn await_refusal(&self) {
         let mut refusal = self.refusal.subscribe();
         self.has_client.notify_one();

@@ -98,8 +98,8 @@ impl State {
         }
     }
 
-    /// Redrives or drops the dead job at `offset`. `letter` is the offset of its dead letter, if the card has that.
-    /// Otherwise the letter is looked up in the group, which remembers only its newest dead jobs.
+    /// Redrives or drops the dead job at `offset`. `letter` is the offset of its dead letter, if the job's card stores
+    /// that offset. Otherwise the letter is looked up in the group, which remembers only its newest dead jobs.
     pub(super) fn settle_job(
         &mut self,
         origin: Origin,

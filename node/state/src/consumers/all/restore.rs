@@ -70,8 +70,8 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Returns the arguments for [`Topics::index_lanes`], or `None` without lanes: `(key parts per lane name, offset up
-    /// to which the topic is indexed)`.
+    /// Returns the arguments `(parts, end)` for [`Topics::index_lanes`], or `None` if the group has no lanes. `parts`
+    /// is the number of key parts in a lane's name, and `end` is the offset up to which the topic is indexed.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.backlog.lane_index()
     }
@@ -84,7 +84,8 @@ impl Consumer {
             .is_some_and(|dead| self.marks.belong_to(dead))
     }
 
-    /// Encodes a group after [`Consumers::bring_to_rest`].
+    /// Encodes this group for a restore, with its delays converted by `shift`. [`Consumers::bring_to_rest`] must have
+    /// paused the group first.
     pub(crate) fn pack(&self, shift: Shift) -> (Bytes, Arriving) {
         let mut group = self.clone();
         group.shift_delays(shift);

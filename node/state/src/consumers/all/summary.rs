@@ -55,7 +55,7 @@ pub(super) struct Summary {
     pub expiries: BTreeSet<(u64, Key)>,
     /// The time of each group's next dispatch.
     pub wakes: BTreeSet<(u64, Key)>,
-    /// The time of each consumer's next dead letter.
+    /// `(due time, consumer)` for the next dead letter that each consumer must write.
     pub due_letters: BTreeSet<(u64, Key)>,
     /// Two indexes of the consumers: by their earliest and by their latest scheduled redelivery. The times are rounded
     /// up to seconds, so that the indexes seldom change.
@@ -65,7 +65,7 @@ pub(super) struct Summary {
     pub pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose count in `pins` has changed in the current entry.
     pub changed_pins: BTreeSet<Arc<str>>,
-    /// The time at which each consumer must continue to sort jobs into its lanes, or to recount them.
+    /// `(due time, consumer)` for each consumer that must resume sorting jobs into lanes, or recounting its lanes.
     pub lane_wakes: BTreeSet<(u64, Key)>,
     /// The topics that may have an unused lane index, because a consumer stopped using it in the current entry.
     pub changed_parts: BTreeSet<Arc<str>>,

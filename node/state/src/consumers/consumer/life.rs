@@ -395,8 +395,8 @@ impl Consumer {
     /// Replaces the definition.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
         if !self.era.has_receipts() {
-            // Move the search back to the last delivery, because the new filters may match records that the old ones
-            // skipped.
+            // Move the backlog's cursor back to the last delivery, because the new filters may match records that the
+            // old ones skipped.
             self.backlog.move_to(self.progress.delivered.1 + 1);
         }
         let offsets: Vec<_> = self.pending.concerned_by(definition.max_deliveries()).collect();

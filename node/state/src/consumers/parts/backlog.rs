@@ -186,8 +186,8 @@ impl Backlog {
             .max(cancelled.map_or(offset, |first| offset.min(*first)))
     }
 
-    /// Clears the locks and the backlogs of the lanes, and moves the search to `next`. Past deliveries still count for the
-    /// rates.
+    /// Clears the locks and the backlogs of the lanes, and moves the search to `next`. Past deliveries still count
+    /// towards the rate limits.
     pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
         (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
         if let Some(lanes) = &mut self.lanes {
@@ -220,8 +220,9 @@ impl Backlog {
         self.is_idle
     }
 
-    /// Sets `is_idle` if the caller has found no work (`has_nothing_to_do`), and only a new matching record can create
-    /// work. That requires a filter, no locks, no lanes, and a search that is at the topic's end.
+    /// Marks the backlog as idle if only a new matching record can create work. All of these must hold: the caller has
+    /// found no work (`has_nothing_to_do`), the consumer has a filter but no locks or lanes, and the search is at the
+    /// topic's end.
     pub(crate) fn idle_if(&mut self, has_nothing_to_do: bool, source: Source<'_>) {
         self.is_idle = has_nothing_to_do
             && !self.definition.filters.is_empty()
@@ -234,8 +235,8 @@ impl Backlog {
         (self.next, self.is_idle) = (self.position(source), false);
     }
 
-    /// Returns whether the consumer has yet to reach a stored record: it lies ahead of the search, waits in its lane, or
-    /// waits for its key. This includes cancelled records.
+    /// Returns whether the stored record at `offset` is still in the backlog: the record is ahead of the search, waits
+    /// in its lane, or waits for its key's lock. Cancelled records count too.
     pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
         let passed_from = || {
             let lock = self.locks.get(source.key_of(offset, None)?)?;
@@ -252,8 +253,8 @@ impl Backlog {
         self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of two kinds of passed jobs: jobs that wait in a lane, and jobs whose key
-    /// is unlocked again. Returns `None` if there are neither.
+    /// Returns a lower bound for the offsets of the jobs that the search has passed, and that now wait in a lane or
+    /// have an unlocked key. Returns `None` if there are no such jobs.
     pub(crate) fn first_free(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -297,7 +298,7 @@ impl Backlog {
     }
 }
 
-/// Jobs that are cancelled before their first delivery.
+/// Methods for jobs that are cancelled before their first delivery.
 impl Backlog {
     pub(crate) fn cancel(&mut self, offset: u64) {
         if !mutant::is_broken(Mutant::CancelledJobDelivered) {
@@ -320,7 +321,8 @@ impl Backlog {
         all.filter(move |offset| self.is_stored_ahead(*offset, source))
     }
 
-    /// Removes an offset from `cancelled` if it is below `first`, or if its record is already skipped or deleted.
+    /// Prunes `cancelled`: removes the offsets below `first`, and the offsets whose records are already skipped or
+    /// deleted.
     pub(crate) fn keep_cancelled_from(&mut self, first: u64, source: Source<'_>) {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }

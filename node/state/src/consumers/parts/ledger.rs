@@ -3,8 +3,8 @@
 //! record that matches the filter. A *gap* is a range of deleted offsets.
 //!
 //! Deleting records does not visit idle consumers. Instead, the ledger knows the total number of a consumer's jobs, and
-//! treats the jobs that are in no known state as *gone*. The topic's counters of deletions say how many gone jobs can have
-//! been lost, and the others count as cancelled.
+//! treats the jobs that are in no known state as *gone*. The topic's deletion counters give an upper bound for the lost
+//! jobs. Gone jobs count as lost up to that bound, and as cancelled beyond it.
 //!
 //! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::settle`], or if the
 //! consumer's filter would have skipped some deleted records.
@@ -45,7 +45,8 @@ pub(crate) struct Ledger {
     done: u64,
     cancelled: u64,
     lost: u64,
-    /// The number of dead letters that are neither redriven nor dropped, including deleted letters.
+    /// The number of dead letters that are neither redriven nor dropped. A letter still counts after its record is
+    /// deleted.
     dead: u64,
     /// The value of [`Topic::lost_and_cancelled`] when the gone jobs were last added to the counters.
     seen: (u64, u64),
@@ -54,17 +55,17 @@ pub(crate) struct Ledger {
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: Paged<u64, u64>,
-    /// How many records the dead-letter topic had lost when the counter `dead` last rose from 0. Those earlier losses
-    /// cannot include a letter that is open now.
+    /// A baseline for counting lost dead letters: the dead-letter topic's count of lost records when `dead` last rose
+    /// from 0. No letter that is open now can be among those earlier losses.
     letters_lost_before: u64,
-    /// The newest ranges of jobs that were deleted before the cursor reached them: `((first offset, last offset), is
-    /// lost)`.
+    /// The most recent offset ranges whose jobs were deleted before the cursor reached them. Each item has the form
+    /// `((first, last), is_lost)`. If `is_lost` is false, the jobs count as cancelled.
     missed: VecDeque<((u64, u64), bool)>,
-    /// From this offset on, the topic had no gaps when counting began. So without a filter, any gap after it consists
-    /// of deleted jobs.
+    /// The start of the offset range that had no gaps when the ledger began to count. If the consumer has no filter,
+    /// every offset that is now missing from this range was one of its jobs.
     whole_from: u64,
 
-    /// The effects of the current change. Empty between two changes.
+    /// Collects the effects of the current change to the consumer, until `take_news` removes them.
     news: News,
 }
 
@@ -83,7 +84,8 @@ pub(crate) struct News {
 #[derive(Clone, Copy)]
 pub(crate) struct Unended<'a> {
     pub backlog: &'a Backlog,
-    /// The pending jobs that are not parked, and the messages that a NATS consumer has given up.
+    /// The number of unended jobs outside the backlog: pending jobs that are not parked, plus messages that a NATS
+    /// consumer has stopped redelivering.
     pub others: u64,
     pub source: Source<'a>,
 }
@@ -206,7 +208,8 @@ impl Ledger {
         &self.letters
     }
 
-    /// Lists the newest record of `dead` as the letter of the job at `offset`. Call it before that job is counted as dead.
+    /// Remembers the dead letter of the job at `offset`, which is the newest record in the dead-letter topic `dead`.
+    /// Must be called before that job is counted as dead.
     pub(crate) fn list_letter(&mut self, offset: u64, dead: &Topic) {
         if self.dead == 0 {
             self.letters_lost_before = dead.lost_and_cancelled().0;
@@ -238,9 +241,9 @@ impl Ledger {
         }
     }
 
-    /// Updates the counts for a dead job that is dropped or redriven without becoming pending. A dropped job counts as
-    /// cancelled. A redriven job gets here only if it is already waiting or pending. The total then includes the job
-    /// twice, so one is subtracted.
+    /// Updates the counts for a dead job that is dropped, or whose redrive adds no pending job. A dropped job counts as
+    /// cancelled. A redrive adds no pending job if the same job is already waiting or pending. The total has then
+    /// counted the job twice, so it is decremented.
     pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -258,7 +261,8 @@ impl Ledger {
         std::mem::take(&mut self.news)
     }
 
-    /// Keeps the buffer of `ends` for the next change if it is small. Most acknowledgements then need no allocation.
+    /// Recycles the allocation of `ends` for the next change, unless its capacity is large. Most acknowledgements then
+    /// need no allocation.
     pub(crate) fn reuse(&mut self, mut ends: Vec<(u64, JobState, u64)>) {
         if ends.capacity() <= 4 {
             ends.clear();
@@ -292,8 +296,8 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // The remaining records were deleted because other consumers finished them. Without a filter, they were also jobs of
-        // this consumer, and count as lost.
+        // The remaining records were deleted because other consumers finished them. If this consumer has no filter,
+        // those records were its jobs too, so they count as lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -301,7 +305,7 @@ impl Ledger {
         }
     }
 
-    /// Adds the gone jobs to the counters.
+    /// Counts each gone job (a job in no known state) as either lost or cancelled.
     pub(crate) fn settle(&mut self, unended: Unended<'_>) {
         let gone = self.gone(unended);
         let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
@@ -330,8 +334,8 @@ impl Ledger {
     }
 
     /// Advances the cursor to the position where the consumer searches for new jobs. With a filter, the cursor
-    /// continues to the next matching record. This keeps the counts accurate, because a record deleted beyond the
-    /// cursor counts as gone even if it does not match the filter.
+    /// continues to the next matching record. Otherwise the counts could be wrong: every record that is deleted ahead
+    /// of the cursor counts as a gone job, even if it does not match the filter.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;
@@ -360,7 +364,7 @@ impl Ledger {
         }
     }
 
-    /// Notes the deleted jobs among the `offsets` that the cursor passes.
+    /// Records which ranges of `offsets` were deleted before the ledger's cursor reached them.
     fn note_missed(&mut self, offsets: Range<u64>, topic: &Topic) {
         let gaps = gaps_in(topic, offsets.start.max(self.whole_from)..offsets.end);
         for gap in gaps
@@ -413,7 +417,8 @@ impl Ledger {
     }
 }
 
-/// The encoding. It has three pieces, because other fields of the consumer are stored between them.
+/// Encodes and decodes the ledger. The ledger is stored in three pieces, because other fields of the consumer lie
+/// between them.
 impl Ledger {
     pub(crate) fn encoded_bytes(&self) -> usize {
         64 + 8 * (self.letters.len() + self.missed.len())

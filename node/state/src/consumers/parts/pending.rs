@@ -26,12 +26,12 @@ use crate::{
 /// Pairs of a due time and an offset, the earliest first.
 pub(crate) type Schedule = PagedSet<(u64, u64)>;
 
-/// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each of these has a [`Schedule`].
+/// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each variant has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// The job waits for its next delivery, which may go to any holder.
     Retry,
-    /// A delivery to a holder that has no other job.
+    /// The job waits to be delivered to a holder that has no other job.
     Alone,
     /// The job has had its last attempt, and waits for its dead letter to be stored.
     Letter,
@@ -45,13 +45,13 @@ pub(crate) enum Wait {
     KnowingWorker,
 }
 
-/// Sums over the pending records.
+/// Counts and totals for a consumer's pending jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     states: [u64; 7],
-    /// The running jobs that have a holder.
+    /// The number of running jobs that have a holder.
     pub held: u64,
-    /// The jobs that a worker may be processing, including cancelled ones.
+    /// The number of jobs that a worker may be processing, including cancelled ones.
     pub at_workers: u64,
     pub error_bytes: u64,
     /// The number of sleeping jobs, which also count as retrying. `woken` counts the jobs that have woken and await
@@ -98,7 +98,7 @@ pub(crate) struct PendingJobs {
     /// One schedule for each variant of [`Wait`].
     schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
-    /// The number of jobs with a [`Rare::copy`].
+    /// The number of redriven or parked jobs that refer to a dead letter through [`Rare::copy`].
     copies: u64,
 }
 
@@ -127,7 +127,7 @@ impl PendingJobs {
         &self.schedules[wait as usize]
     }
 
-    /// Returns the offsets of the jobs that wait for `wait` and are due at `now_ms`, the earliest first.
+    /// Returns the offsets of the jobs in the schedule for `wait` that are due at `now_ms`, the earliest first.
     pub(crate) fn due(&self, wait: Wait, now_ms: u64) -> impl Iterator<Item = u64> {
         let due = self
             .waiting(wait)
@@ -141,7 +141,7 @@ impl PendingJobs {
         (due_ms <= now_ms).then_some(offset)
     }
 
-    /// Returns the earliest due time among the jobs that wait for `wait`.
+    /// Returns the earliest due time in the schedule for `wait`.
     pub(crate) fn first_ms(&self, wait: Wait) -> Option<u64> {
         self.waiting(wait).first().map(|(due_ms, _)| *due_ms)
     }
@@ -190,8 +190,8 @@ impl PendingJobs {
             .map(|(offset, _)| *offset)
     }
 
-    /// Sets the era and the limit of attempts. The caller must first remove every job that would move to another
-    /// schedule.
+    /// Sets `era`, which selects the rules of a log format, and the limit of attempts. The caller must first remove
+    /// every job that would move to another schedule.
     pub(crate) fn set_rules(&mut self, era: Era, max_attempts: Option<u64>) {
         (self.era, self.max_attempts) = (era, max_attempts);
     }
@@ -304,7 +304,8 @@ const FAILURES: [Option<Failure>; 8] = [
 const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
 /// A flag in the byte that encodes a job's failure and fate. If it is set, the encoding also has the job's `terms`.
 const HAS_TERMS: u8 = 32;
-/// The top two bits of the failure byte encode the job's `steps`: the index into `STEPS`, multiplied by this number.
+/// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in
+/// those bits of its failure byte.
 const PER_STEPS: u8 = 64;
 const STEPS: [Steps; 3] = [Steps::None, Steps::Stored, Steps::SetAside];
 

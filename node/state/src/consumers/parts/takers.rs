@@ -1,6 +1,7 @@
 //! The holders that take records in one dispatch, in the order of their turns.
 //!
-//! A group may have a thousand idle members and one record. So the members are looked up only as their turns come.
+//! A group may have a thousand idle members and one record. So a dispatch does not list all members first, but looks up
+//! each member when its turn comes.
 
 use std::collections::VecDeque;
 

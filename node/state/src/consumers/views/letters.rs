@@ -15,8 +15,8 @@ impl Consumer {
         self.progress.exhausted.saturating_sub(self.marks.count())
     }
 
-    /// Counts the open dead letters. For a NATS consumer without dead letters, counts the messages that it has given
-    /// up.
+    /// Counts the open dead letters. For a NATS consumer without dead letters, counts the messages that it has stopped
+    /// redelivering.
     pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
         match self.unsettled() {
             0 => 0,
@@ -70,8 +70,8 @@ impl Consumer {
         (offsets.iter().filter_map(letter).collect(), self.marks.scope())
     }
 
-    /// Returns the first offset at or after `offset` in the topic `dead` that is not settled. Skips letters older than
-    /// the consumer.
+    /// Returns the offset of the first unsettled letter in the dead-letter topic `dead`, starting at `offset`. Skips
+    /// letters that were stored before this consumer was created.
     pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         self.marks.next_unsettled(dead, offset)
     }
@@ -92,7 +92,7 @@ impl Consumer {
         all.filter_map(|(_, pending)| pending.copy).collect()
     }
 
-    /// Returns whether the letter at `offset` of `dead` was redriven or dropped.
+    /// Returns whether the letter at `offset` in the dead-letter topic `dead` was redriven or dropped.
     pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
         offset > self.marks.inherited() && self.next_unsettled(dead, offset) > offset
     }

@@ -15,7 +15,8 @@ pub struct QueueTotals {
     pub queue: Arc<str>,
     /// The version of the last deploy.
     pub version: Option<String>,
-    /// `(job name, totals)`. The name is empty for unnamed jobs. `None` combines all names beyond the limits.
+    /// `(job name, totals)`. The name is empty for unnamed jobs. The item named `None` sums up all names that exceed
+    /// the limits on the number of names.
     pub names: Vec<(Option<String>, NameTotals)>,
 }
 
@@ -26,7 +27,7 @@ impl State {
             .collect()
     }
 
-    /// Returns whether the figures have reached their size limit, so that a new queue would get none.
+    /// Returns whether the job statistics have reached their size limit. If so, no statistics are kept for new queues.
     pub fn are_figures_full(&self) -> bool {
         self.jobs.figures.is_full()
     }
@@ -64,7 +65,7 @@ impl State {
         })
     }
 
-    /// Returns the jobs that a holder of the queue's group has, oldest first.
+    /// Returns the jobs that `holder` currently holds in the queue `key`, oldest first.
     pub fn running_jobs<'a>(&'a self, key: &'a Key, holder: &'a Holder) -> impl Iterator<Item = RunningJob> {
         let number = self.jobs.number_of(&key.topic);
         let grants = self

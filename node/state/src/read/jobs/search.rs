@@ -1,7 +1,8 @@
 //! Searches the jobs of a queue in steps, newest first.
 //!
-//! Jobs with offsets and delayed jobs are two lists, which a search merges by their times. Between two steps, a delayed job can
-//! become due and move to the top of the first list. So each step first looks for such jobs among the new offsets.
+//! A search merges two lists by time: the jobs that have offsets, and the delayed jobs, which have no offsets yet.
+//! Between two steps, a delayed job can become due and move to the top of the first list. So each step first looks for
+//! such jobs among the new offsets.
 
 mod glance;
 
@@ -18,14 +19,16 @@ use crate::{
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
 const VISITS: usize = 1_024;
-/// A search continues this far past the filter's `since_ms`, because cluster time can jump backwards.
+/// A search, which goes backwards in time, stops only at jobs that are this much older than the filter's `since_ms`.
+/// Cluster time can jump backwards, so the jobs' times are not strictly in order.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
-/// Where a search continues: `[offset, delayed, new]`. The offsets below `offset` and the delayed jobs numbered below
-/// `delayed` are not visited yet. The offsets from `new` on must be checked for delayed jobs that became due.
+/// The position at which a search continues: `[offset, delayed, new]`. The search has not yet visited the jobs below
+/// `offset`, nor the delayed jobs whose numbers are below `delayed`. The offsets from `new` on must be checked for
+/// delayed jobs that became due.
 pub type SearchPosition = [u64; 3];
-/// `(jobs, start of the next step)`. Each job comes with the position that resumes the search after it. The next start
-/// is `None` at the end of the search.
+/// The result of one search step: `(jobs, next)`. Each job is paired with the position that resumes the search after
+/// that job. `next` is the start of the next step, or `None` if the search is complete.
 pub type SearchStep<T> = (Vec<(T, SearchPosition)>, Option<SearchPosition>);
 
 /// Returns when the job's delay ended, or else when the job was enqueued. Returns 0 if the time is unknown.

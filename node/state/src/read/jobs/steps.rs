@@ -18,13 +18,13 @@ use crate::{
     jobs::{Card, Link, Phase, Slot, Stage, Step},
 };
 
-/// A page of children ends at the first of three limits: the size of the results and errors, the number of children
-/// scanned, and the number of children looked up.
+/// The three limits of a page of children: the bytes of results and errors, the number of children scanned, and the
+/// number of children looked up. The page ends as soon as any limit is reached.
 const PAGE_BYTES: u64 = 1 << 20;
 const PASSED_CHILDREN: usize = 65_536;
 const VISITED_CHILDREN: usize = 2_048;
-/// The search for a hindrance examines this many open children of a join. After those, it examines one child for each
-/// further queue.
+/// The search for a hindrance examines the first open children of a join, up to this number. It examines a later child
+/// only if it has not yet examined any child in the same queue.
 const FIRST_CHILDREN: usize = 16;
 const EXAMINED_JOBS: usize = 64;
 
@@ -224,8 +224,8 @@ impl State {
         found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
     }
 
-    /// Returns a page of a job's children, and a view of each child. The page lacks results and errors; the views say
-    /// where to read them.
+    /// Returns one page of a job's children, and a view for each child. The page does not contain the children's
+    /// results and errors. The caller loads them from the locations in the views.
     pub fn children(
         &self,
         queue: &str,

@@ -10,7 +10,7 @@ use crate::jetstream::{
 };
 
 impl Import<'_> {
-    /// Returns why the import must not change the existing stream or topic of this name.
+    /// Checks whether an existing stream or topic with the same name blocks the import. If so, returns the reason.
     pub(super) fn obstacle(&self) -> Option<String> {
         let Stream { replica, name, .. } = self.stream;
         let state = replica.state();
@@ -39,7 +39,8 @@ impl Import<'_> {
         ))
     }
 
-    /// Returns a sentence for each obstacle and each refused setting.
+    /// Checks whether the stream and its consumers can be imported. Returns one error message for each obstacle or
+    /// refused setting.
     pub(super) fn check(&self, config: &str, consumers: &[String]) -> Vec<String> {
         let Stream {
             session,

@@ -1,6 +1,6 @@
 //! Picks the next job of a consumer with lanes, and enforces the limits of each lane and of the whole group.
 //!
-//! All limits are decided before a job is taken, so a job that may not start costs nothing.
+//! All limits are checked before a job leaves the backlog, so no work is spent on a job that is not allowed to start.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,8 +21,8 @@ use crate::{
 
 /// If a lane has too many retrying jobs to start a new job, it is checked again after this time.
 const CROWDED_MS: u64 = 1_000;
-/// When predicting a lane's next jobs, visit this many more records than the number of jobs wanted. Some of the records
-/// may be locked, cancelled or filtered out.
+/// How many extra records to visit when predicting a lane's next jobs. The margin is needed because some records may be
+/// locked, cancelled or filtered out.
 const FORESEEN_RECORDS: usize = 16;
 
 /// The result of asking the next lane for a job.
@@ -53,7 +53,7 @@ impl Backlog {
         }
     }
 
-    /// Returns the lane for a job with `key`, and creates the lane if needed. Returns 0 without lanes.
+    /// Returns the lane for a job with `key`, and creates the lane if needed. Returns 0 if the consumer has no lanes.
     pub(crate) fn lane_for(&mut self, key: Option<&str>) -> LaneId {
         self.lanes.as_mut().map_or(0, |lanes| lanes.place(key))
     }
@@ -92,13 +92,13 @@ impl Backlog {
         times.into_iter().flatten().filter(|ms| *ms > now_ms).min()
     }
 
-    /// Returns the time by which all current waits for rates and for deferred lanes have ended.
+    /// Returns the time at which the last of the current rate-limit waits and lane deferrals ends.
     pub(crate) fn lanes_end_ms(&self) -> Option<u64> {
         let lanes = self.lanes.as_ref()?;
         lanes.turns.held_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
     }
 
-    /// Counts a delivery for the rates.
+    /// Counts one delivery towards the rate limits of the group and of lane `id`.
     pub(crate) fn note_start(&mut self, id: LaneId, now_ms: u64) {
         let Some(lanes) = &mut self.lanes else { return };
         lanes.window.add(now_ms, self.definition.settings.rate);
@@ -148,16 +148,16 @@ impl Backlog {
         }
     }
 
-    /// Returns whether a lane must start no new job: the cluster has too many retrying jobs, and this lane has at least its
-    /// share of them.
+    /// Returns whether `lane` is barred from starting new jobs. It is barred if the consumer has reached its limit of
+    /// retrying jobs, and the lane has at least the average number among the lanes with retrying jobs.
     pub(super) fn has_most_retries(&self, lane: &Lane, room: LaneRoom) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
 }
 
 impl Backlog {
-    /// Notes that a worker asks for a job. Returns false if more records must be sorted into lanes before a job may
-    /// start.
+    /// Records that a worker has asked for a job. Returns false if more records must be sorted into lanes before a job
+    /// may start.
     pub(crate) fn ask_for_job(&mut self) -> bool {
         let sorting = &mut self.lanes_mut().sorting;
         if std::mem::take(&mut sorting.awaits_worker) {
@@ -166,8 +166,8 @@ impl Backlog {
         !sorting.holds_jobs
     }
 
-    /// Picks the oldest job of the highest priority in the lane whose turn it is. `takes_due` says whether that may be a
-    /// redelivery. If the caller delivers the job, it calls [`Self::pass_turn`] first.
+    /// Picks the next job from the lane whose turn it is: highest priority first, then oldest first. Redeliveries are
+    /// considered only if `takes_due` is true. The caller must call [`Self::pass_turn`] before it delivers the job.
     pub(crate) fn pick(
         &mut self,
         takes_due: bool,
@@ -208,8 +208,8 @@ impl Backlog {
         self.lanes_mut().pass_turn(id);
     }
 
-    /// Returns the offset of the lane's oldest undelivered job that can start and has a priority in `tier`. Only
-    /// offsets below `before` count. A job that has waited for its key is treated as having priority 0.
+    /// Returns the offset of the oldest undelivered job in lane `id` that can start. Considers only priorities in
+    /// `tier`, and offsets below `before`. A job that has waited for its key is treated as having priority 0.
     fn first_new(
         &mut self,
         id: LaneId,
@@ -228,14 +228,15 @@ impl Backlog {
             oldest = self.first_of_backlog(id, priority, end, steps, source).or(oldest);
         }
         if of_key.is_some() && self.has_priorities() {
-            // Check the free keys again, because the loop above may just have found an older record for one of them.
+            // Check the unlocked keys again, because the loop above may just have found an older record with an
+            // unlocked key.
             oldest = oldest.min(self.first_free_key(id, steps, source));
         }
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
-    /// The search stops at a job that would need a new lane beyond the limit of lanes. Returns that job's offset if
-    /// `id` is the overflow lane, and `None` otherwise.
+    /// Returns the offset of the next job of the overflow lane, or `None` if `id` is another lane. When the limit of
+    /// lanes is reached, sorting stops at the first job that needs a new lane. The overflow lane delivers that job.
     fn first_of_rest(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
@@ -245,7 +246,7 @@ impl Backlog {
         lanes.get(id).has_rest.then(|| lanes.sorted_to(self.next))
     }
 
-    /// Returns the oldest job of a lane whose key has become free.
+    /// Returns the offset of the oldest job in lane `id` that has waited for its key, and whose key is now unlocked.
     pub(super) fn first_free_key(
         &mut self,
         id: LaneId,
@@ -359,8 +360,8 @@ impl Backlog {
         }
     }
 
-    /// Returns jobs of a lane that are ready for their first delivery. Visits only a few more than `count` records of each
-    /// priority.
+    /// Returns the offsets of jobs in `lane` that are ready for their first delivery. For each priority, the scan stops
+    /// after `count` records plus a small margin.
     pub(super) fn new_jobs(
         &self,
         lane: &Lane,

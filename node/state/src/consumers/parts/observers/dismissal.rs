@@ -20,7 +20,8 @@ pub(crate) struct Dismissal {
 wiber_protocol::wire! { Compact: struct Dismissal { harms, until_ms, lost, exhausted } }
 
 impl Dismissal {
-    /// Dismisses `harms`. `lost` and `exhausted` are the consumer's current numbers of such jobs.
+    /// Dismisses `harms`. `lost` and `exhausted` are the consumer's current counts of lost jobs and of jobs that have
+    /// used up their attempts.
     pub(crate) fn new(harms: &[Harm], lost: u64, exhausted: u64, date_ms: u64) -> Self {
         let known = Harm::ALL.into_iter().map(|(_, harm)| harm);
         Self {
@@ -31,7 +32,7 @@ impl Dismissal {
         }
     }
 
-    /// Notes that the consumer counts its lost jobs from 0 again.
+    /// Resets the number of dismissed lost jobs, because the consumer's own count of lost jobs has restarted from 0.
     pub(crate) fn restart(&mut self) {
         self.lost = 0;
     }
