@@ -1,4 +1,4 @@
-//! The [`Broker`]: a node without its ports.
+//! The [`Broker`] holds everything in a node except its ports, which implement the client protocols.
 
 #[cfg(feature = "lab")]
 mod blank;

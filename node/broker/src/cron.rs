@@ -144,7 +144,7 @@ impl Cron {
         })
     }
 
-    /// Returns the first run after `second`. Both count from the Unix epoch.
+    /// Returns the time of the first run after `second`. Both times are in seconds since the Unix epoch.
     pub(crate) fn next(&self, second: i64) -> Option<i64> {
         if !self.is_fixed_time {
             return self.next_match(second, |at| self.offset(at));
@@ -152,7 +152,8 @@ impl Cron {
         let mut local = second + self.offset(second)?;
         loop {
             local = self.next_match(local, |_| Some(0))?;
-            // When the clocks repeat an hour, a match counts only at its first occurrence, which may be in the past.
+            // When daylight saving ends, an hour repeats, and a matching time runs only at its first occurrence. If
+            // that occurrence is already past, keep searching.
             let at = self.first_reaching(local)?;
             if at > second {
                 return Some(at);
@@ -160,8 +161,8 @@ impl Cron {
         }
     }
 
-    /// Returns the run that is nearest to `second` and later than `past`. This corrects a run that was planned for
-    /// `second` under different time zone rules.
+    /// Corrects a run that was planned for `second` under different time zone rules. Returns the run nearest to
+    /// `second` under this node's rules, considering only runs after `past`.
     pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(LARGEST_SHIFT));
@@ -195,7 +196,8 @@ impl Cron {
         Some(late)
     }
 
-    /// Returns the first second after `second` at which a clock with this `offset` matches the fields.
+    /// Returns the first Unix second after `second` whose local time matches the cron fields. `offset` gives the time
+    /// zone's offset from UTC, in seconds, at a given Unix second.
     fn next_match(&self, second: i64, offset: impl Fn(i64) -> Option<i64>) -> Option<i64> {
         let (mut at, has) = (second + 1, |field: usize, value: u32| {
             self.fields[field].has(value)
@@ -211,8 +213,8 @@ impl Cron {
                 has(4, time.month()) && (days == [true; 2] || (self.takes_either_day && days != [false; 2]));
             at += i64::from(match () {
                 () if !has(4, time.month()) && time.day() < 27 => (27 - time.day()) * 86_400,
-                // Skip only to the hour 21, because daylight saving may shorten the day, and a longer step could pass
-                // midnight.
+                // The day does not match, so skip ahead, but only to 21:00. Daylight saving may shorten the day, and a
+                // longer jump could then overshoot midnight.
                 () if !is_day && time.hour() < 21 => (21 - time.hour()) * 3_600,
                 () if !is_day => 3_600 - time.num_seconds_from_midnight() % 3_600,
                 // Step by quarter hours, because the clocks of the Chatham Islands change at 45 minutes past the hour.

@@ -2,7 +2,8 @@
 //!
 //! The snapshot contains the state at the *retention cut*, which is the newest log entry that retention deleted.
 //!
-//! A damaged segment is rebuilt from the log. The snapshot's log entries are deleted, so it has a spare copy (`cut_file.rs`).
+//! A damaged segment is rebuilt from the log. The snapshot cannot be rebuilt, because its log entries are deleted, so
+//! the node keeps a spare copy (`cut_file.rs`).
 //!
 //! A segment is written only after its log entries are flushed. So the index never reaches beyond the end of the log.
 
@@ -201,8 +202,8 @@ impl Index {
         Ok(tables)
     }
 
-    /// Returns the state before the log entry `end`, which must be the first entry of a segment, and the ids in its dedup
-    /// window. Rebuilds missing and damaged segment files. The caller must hold the lock `writing`.
+    /// Returns `(state, ids in the dedup window)` as they were just before the log entry `end`. That entry must be the
+    /// first of a segment. Rebuilds missing and damaged segment files. The caller must hold the lock `writing`.
     fn state_before(
         &self,
         end: u64,

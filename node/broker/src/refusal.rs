@@ -30,7 +30,8 @@ pub enum AccessError {
     Forbidden(#[from] Forbidden),
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The rights depend on the current streams, and this node knows no leader that could confirm them.
+    /// Checking the user's rights needs up-to-date stream definitions. Without a leader, this node cannot confirm that
+    /// its definitions are up to date.
     #[error("no leader is known")]
     NotLeader,
 }

@@ -110,7 +110,8 @@ impl User {
         })
     }
 
-    /// Returns the patterns of a right, and its key in `cluster.yaml`.
+    /// Returns `(topic patterns for which the user has the right, name of the right)`. The name is as in
+    /// `cluster.yaml`.
     fn granted(&self, right: TopicRight) -> (&Topics, &'static str) {
         match right {
             TopicRight::Publish => (&self.publish, "publish"),
@@ -216,7 +217,7 @@ impl Rights {
         })
     }
 
-    /// Returns whether the user has `right` for any topic.
+    /// Returns whether the user has `right` for at least one topic.
     pub(crate) fn has_any(&self, right: TopicRight) -> bool {
         match self {
             Self::All => true,

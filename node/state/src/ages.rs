@@ -5,12 +5,14 @@
 
 use std::collections::VecDeque;
 
-/// One step of retention. It counts only topics without settings, because other topics follow their own limits.
+/// The size and age of one retention step. Only topics without settings of their own count, because the other topics
+/// follow their own limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Age {
     /// The segment's last log entry.
     pub last_index: u64,
-    /// How many bytes of the segment belong to topics without settings.
+    /// The bytes in the segment that are subject to the cluster's `retention`: those of topics without settings of
+    /// their own.
     pub bytes: u64,
     /// The replicated clock and the Lamport time at the end of the segment.
     pub clock_ms: u64,

@@ -18,14 +18,17 @@ use wiber_protocol::{
 };
 
 const VERSION: u8 = 4;
-/// The encoding's version once the cluster has had a stream. This version appends the streams.
+/// The version of the checkpoint's encoding that includes the streams. It is used after the cluster's first stream is
+/// created.
 const VERSION_WITH_STREAMS: u8 = 6;
-/// The encoding's version in log format 3. This version appends the streams and the sweeps.
+/// The version of the checkpoint's encoding in log format 3. It adds the streams and the sweeps at the end.
 const VERSION_WITH_SWEEPS: u8 = 7;
-/// The encoding's version from log format 4 on. After the sweeps, it appends the format's number, the policy and the
-/// imported streams. Format 5 also appends the limit of ended jobs, the revocations and the restores.
+/// The version of the checkpoint's encoding from log format 4 on. This version adds three fields after the sweeps: the
+/// log format, the policy and the imported streams. From log format 5 on, `max_ended_jobs`, the revocations and the
+/// restores follow.
 const VERSION_WITH_FORMAT: u8 = 8;
-/// The version of the first release, which lists the end of every topic.
+/// The version of the checkpoint's encoding that Wiber's first release used. It includes the last offset of every
+/// topic.
 const VERSION_WITH_ENDS: u8 = 3;
 
 /// The replicated state after the log entry `applied`. [`super::State`] describes the fields.
@@ -55,7 +58,8 @@ pub struct Checkpoint {
     pub revocations: Revocations,
     pub restores: Restores,
     pub streams: Streams,
-    /// The NATS consumers in log format 2. In format 3, the deltas have all consumers.
+    /// The NATS consumers, in log format 2 only. From format 3 on, all consumers are saved in the index segments'
+    /// deltas instead.
     pub consumers: Changes<Key, Arc<Consumer>>,
     /// The large deletions that are in progress. `None` before log format 3.
     pub sweeps: Option<Sweeps>,

@@ -1,8 +1,8 @@
 //! Finds records after cleaning has copied them to another place in the log.
 //!
-//! The index of the log entry to which a record was first written stays its address for ever. A *chunk* is a log entry
-//! with copies of all live records of a range of such addresses. The ranges do not overlap, so reading the chunks by
-//! address returns the records in their original order, wherever the chunks are in the log.
+//! A record's *address* is the index of the log entry that first stored it, and never changes. A *chunk* is a log entry
+//! that covers a range of addresses, and holds copies of all live records in that range. The ranges do not overlap, so
+//! reading the chunks by address returns the records in their original order, wherever the chunks are in the log.
 
 use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
@@ -39,8 +39,9 @@ impl Chunks {
             .filter(|chunk| chunk.first_index <= log_index)
     }
 
-    /// Adds the chunk that is stored in the log entry `entry`. The chunk's addresses must begin at `uncleaned`, or
-    /// replace whole older chunks. Otherwise the chunk was planned from an outdated state, and the result is false.
+    /// Registers the chunk that the log entry `entry` stores. The chunk must either begin at the address `uncleaned`,
+    /// or replace whole older chunks. If it does neither, it was planned from an outdated state, and this returns
+    /// false.
     pub(super) fn add(&mut self, chunk: &Chunk, entry: u64) -> bool {
         let Chunk {
             first_index,

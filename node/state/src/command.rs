@@ -20,10 +20,11 @@ use wiber_protocol::{
 pub enum Command<'a> {
     /// A client's message, or a run of a schedule.
     Publish,
-    /// A delayed message that is due. It was acknowledged when it was delayed, so no limit may refuse it.
+    /// A delayed message that has become due. No limit may refuse it, because its publisher was already told that it is
+    /// stored.
     Release,
-    /// A dead letter: a copy of the message at `offset` of `topic`, on which `group` has given up. Refusing the copy
-    /// would block the group.
+    /// A dead letter: the copy of a message on which `group` has given up. `topic` and `offset` locate the original.
+    /// The group would be blocked if this record were refused.
     DeadLetter {
         topic: &'a str,
         group: &'a str,

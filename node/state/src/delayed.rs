@@ -54,7 +54,7 @@ pub struct Waiting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delayed {
     pub(super) by_name: Journaled<Name, Waiting>,
-    /// The size of each record's body, in the order of delivery.
+    /// The delayed records, sorted by due time. Each value is the size of the record's body.
     by_due: BTreeMap<(Due, Origin), u64>,
     per_topic: BTreeMap<Arc<str>, usize>,
     pub(super) weight: u64,
@@ -98,7 +98,7 @@ impl Delayed {
             .map(|(name, waiting)| (&*name.1, waiting))
     }
 
-    /// Returns the due time, the origin and the size of the records, in the order of delivery from `start` on.
+    /// Returns `(due time, origin, body size)` for each delayed record from `start` on, sorted by due time.
     pub fn in_order(&self, start: (Due, Origin)) -> impl Iterator<Item = (Due, Origin, u64)> {
         self.by_due
             .range(start..)

@@ -1,12 +1,14 @@
-//! Rebuilds the state from the index files, one file at a time. So a start or a cut needs memory in proportion to the state,
-//! not to all files.
+//! Rebuilds the state from the index files, one file at a time. Starting a node or cutting the log therefore needs
+//! memory in proportion to the state, not to the total size of the files.
 //!
 //! A checkpoint is written whole, and so is a consumer that has changed. Both can be megabytes that differ from the
 //! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it stores the checkpoint
-//! and the consumers as patches against their previous versions.
+//! and the consumers as patches against their previous versions. In the layout below, `·` separates fields, `{ }*`
+//! repeats and `[ ]` is optional. `cut` and `cut_entry` are stored outside the checkpoint's patch, because taking a
+//! snapshot changes them.
 //!
 //! ```text
-//! checkpoint = cut · cut_entry · patch      for the checkpoint without these two, which a snapshot changes
+//! checkpoint = cut · cut_entry · patch
 //! delta      = count · { key · exists flag · [patch] }* · the delta without consumers
 //! ```
 
@@ -28,7 +30,8 @@ use crate::{
     journal::Changes,
 };
 
-/// The first log format with packed files.
+/// The first log format in which an index segment's state may be *packed*: stored as patches against the previous
+/// segment.
 const PACKED_FORMAT: u32 = 4;
 
 /// Encodes each segment as patches against the previous one. If the packer has not seen the previous segment, it writes

@@ -2,9 +2,9 @@
 //! needs deleted entries gets the leader's snapshot, and then the remaining log entries.
 //!
 //! A snapshot contains the state after the last deleted entry. From log format 2 on, that state includes the index of
-//! the records that were live then, because later decisions depend on it. The contents of records are never in a
-//! snapshot. Before the leader deletes the start of the log, its cleaning task copies the live records to later
-//! entries.
+//! the records that were not deleted at that point, because `apply` needs this index for later entries. The contents of
+//! records are never in a snapshot. Before the leader deletes the start of the log, its cleaning task copies the live
+//! records to later entries.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};
@@ -17,7 +17,7 @@ pub struct Snapshot {
     pub checkpoint: Checkpoint,
     /// The message ids in the dedup window, oldest first.
     pub ids: Vec<Remembered>,
-    /// The deltas whose sum is the rest of the state, oldest first.
+    /// The rest of the state, as a list of changes to apply in order.
     pub deltas: Vec<Delta>,
 }
 

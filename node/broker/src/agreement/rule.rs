@@ -1,4 +1,4 @@
-//! Decides the cluster's retention and limits from the voters' files.
+//! Decides the cluster's retention and limits from the voters' `cluster.yaml` files, which may differ.
 //!
 //! - **The longest retention in any voter's file applies,** because a deletion cannot be undone. So a single file can
 //!   lengthen the retention at once. Shortening it also needs answers from a majority, so that one stale file cannot
@@ -16,8 +16,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug)]
 pub(crate) enum Voice {
     Says(Arc<FileSummary>),
-    /// The member does not answer, but its last known file had a longer retention than this node's. That file still
-    /// counts, so the retention does not shrink while the member restarts.
+    /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's. That file
+    /// still counts, so that the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
     /// The member's version is too old to report its `cluster.yaml`.
     Older,
@@ -39,7 +39,8 @@ pub(crate) struct Agreed {
     pub policy: Policy,
     pub limits: ClusterLimits,
     pub max_ended_jobs: u64,
-    /// Whether the known files ask for a shorter retention than `policy`, but too few voters have confirmed it.
+    /// Whether a shorter retention is held back: the known `cluster.yaml` files ask for it, but too few voters have
+    /// answered.
     pub lacks_answers: bool,
 }
 
@@ -104,7 +105,8 @@ impl Poll<'_> {
         self.sets.iter().flatten().filter_map(Voice::file)
     }
 
-    /// Returns the value of a limit on which the files of a majority agree. Without such a majority, returns `before`.
+    /// Returns the value that a majority of the members have in their `cluster.yaml` for the limit that `of` selects.
+    /// If no value has a majority, returns `before`.
     fn limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
             self.is_majority(|voice| match voice {

@@ -30,7 +30,8 @@ pub(crate) struct Deliveries {
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
     /// The recent results of requests that other nodes made.
     recent: Mutex<Recent>,
-    /// `(time of the replicated clock in milliseconds, instant when this node applied the entry with that time)`.
+    /// The latest reading of the replicated clock: `(time in milliseconds, local instant at which this node applied
+    /// it)`.
     clock: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -100,7 +101,8 @@ impl Deliveries {
         Some(grants.map(|grant| (grant.offset, grant.attempt)).collect())
     }
 
-    /// Estimates the time that the next log entry will have. `applied_ms` is the time of the last applied one.
+    /// Estimates the current time of the replicated clock, which the next log entry will carry. `applied_ms` is the
+    /// time of the last applied entry.
     pub(crate) fn clock_ms(&self, applied_ms: u64) -> u64 {
         let mut clock = self.clock.lock();
         let known = clock.filter(|(known_ms, _)| *known_ms >= applied_ms);

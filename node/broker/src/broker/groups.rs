@@ -1,5 +1,5 @@
-//! Carries out clients' requests to consumer groups. Workers' answers to jobs do not come through here: they are
-//! ordinary records for [`Broker::submit`].
+//! Carries out the requests that clients make about consumer groups. A worker's answer to a job does not come through
+//! here: it is an ordinary record for [`Broker::submit`].
 
 mod joining;
 pub(super) mod pulling;
@@ -76,8 +76,8 @@ pub(crate) struct Requests<'a> {
 }
 
 impl Broker {
-    /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader reports the number of
-    /// members, so clients can tell that its list is the newest.
+    /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader fills in the
+    /// number of members. That lets a client recognise the leader's list, which is the most up to date.
     pub(crate) async fn group_lines(&self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
         self.adjusted_lines(
@@ -162,7 +162,7 @@ impl Broker {
 }
 
 impl<'a> Requests<'a> {
-    /// Attaches the description `worker` to later joins and pulls of queues.
+    /// Makes this handle include the worker's description whenever it joins a queue or pulls from one.
     pub(crate) fn of_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
         Self {
             worker: Some(worker),
@@ -213,7 +213,8 @@ impl<'a> Requests<'a> {
             .map(drop)
     }
 
-    /// Moves a group to the first record at or after a cluster time, and returns its offset.
+    /// Moves a group to the first record published at or after the cluster time `corrected_us`. Returns that record's
+    /// offset.
     pub(crate) async fn seek_group(
         &self,
         replica: &Replica,
@@ -252,7 +253,8 @@ impl<'a> Requests<'a> {
             sender: self.sender,
             ..self.broker.stamper.work_op(key, action)
         };
-        // Add the worker's name only if the log format supports it, so that a join or a pull never forces a switch.
+        // Add the worker's name only if the log format supports it, so that a join or a pull never forces the cluster
+        // to switch to a newer format.
         if takes_jobs && self.broker.has_job_records() {
             let worker = self.worker.and_then(|worker| worker.lock().clone());
             record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());
@@ -265,8 +267,8 @@ impl<'a> Requests<'a> {
     }
 }
 
-/// Called when a full disk has refused the batch `refused` as a whole. Drops the changes with the least urgent purpose, so
-/// that the others can be committed. Never drops a member's leave.
+/// Called when a full disk has refused the batch `refused` as a whole. Drops the least urgent changes, so that the
+/// others can be committed. A member's request to leave its group is never dropped.
 fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
     let state = replica.state.read();
     let purpose = |key: &Key, action: &WorkAction| purpose::of_work(&state, &key.topic, action);

@@ -1,4 +1,4 @@
-//! The replicated clock. The leader writes this clock's time into the log, so that all nodes agree on the age of
+//! Keeps the replicated clock. The leader writes the clock's time into the log, so that all nodes agree on the age of
 //! records.
 
 use std::sync::Arc;
@@ -21,7 +21,8 @@ pub(crate) struct LeaderClock {
     running: Mutex<Running>,
 }
 
-/// The start of the clock in a term: it showed `base_ms` when the monotonic clock showed `since_us`.
+/// Anchors the replicated clock for one term: the replicated clock read `base_ms` when this node's monotonic clock read
+/// `since_us`.
 #[derive(Clone, Copy, Default)]
 struct Running {
     term: u64,

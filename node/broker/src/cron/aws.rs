@@ -1,9 +1,10 @@
-//! Recognises the cron expressions of AWS, and translates the days of the week of AWS and Quartz, which count from Sunday as 1.
+//! Recognises AWS cron expressions. Also translates the weekday numbers of AWS and Quartz, in which Sunday is 1 instead
+//! of 0.
 
 use super::fields::{FIELDS, HOUR, MONTH, WEEKDAY};
 
-/// Translates an AWS expression into five cron fields. AWS has six fields, from the minute to the year. Returns `None`
-/// unless one of AWS's two day fields is `?`.
+/// Translates an AWS cron expression, which has six fields from minute to year, into the usual five fields. Returns
+/// `None` unless the day of the month or of the week is `?`, as AWS requires.
 pub(super) fn translated(words: &[&str]) -> Option<String> {
     let [minute, hour, date, month, days, _year] = words else {
         return None;
@@ -13,7 +14,7 @@ pub(super) fn translated(words: &[&str]) -> Option<String> {
         .then(|| format!("{minute} {hour} {date} {month} {}", named_days(days)).replace('?', "*"))
 }
 
-/// Replaces the numbers of days by their names, such as `2-6` by `mon-fri`.
+/// Replaces AWS's weekday numbers (1 is Sunday) with names. For example, `2-6` becomes `mon-fri`.
 pub(super) fn named_days(days: &str) -> String {
     let (mut named, mut is_count) = (String::new(), false);
     for sign in days.chars() {

@@ -11,7 +11,7 @@ use wiber_state::{Consumer, Key, Selector, State, Topic};
 
 use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
 
-/// Maximum number of consumers or jobs that are visited under one lock of the state.
+/// Maximum number of consumers or jobs to visit before the state's lock is released.
 const STEP: usize = 512;
 
 impl Replica {
@@ -119,7 +119,7 @@ impl Replica {
         Ok(Some(list))
     }
 
-    /// Returns the cluster time until which a worker has deferred a whole group.
+    /// If a worker has deferred the whole group, returns the cluster time at which deliveries resume.
     pub(crate) fn deferred_until_ms(&self, state: &State, key: &Key) -> Option<i64> {
         let now_ms = self.deliveries.clock_ms(state.clock_ms);
         let left_ms = state
@@ -145,7 +145,7 @@ impl Replica {
         Some(list)
     }
 
-    /// Describes the queue `name`, if its topic has the group of a queue.
+    /// Describes the queue `name`. Returns `None` if the topic has no group `workers`, and so is not a queue.
     pub(crate) fn queue(&self, state: &State, name: &str) -> Option<Queue> {
         let key = Key::group(name, QUEUE_GROUP);
         let (group, mut queue) = (state.consumers.get(&key)?, Queue::default());
@@ -184,7 +184,7 @@ impl Replica {
         Some(queue)
     }
 
-    /// Returns up to `limit` requested queues whose names sort after `after`.
+    /// Returns up to `limit` queues whose names sort after `after` and pass `is_requested`.
     pub(crate) async fn queues(
         &self,
         after: &str,

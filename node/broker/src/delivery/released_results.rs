@@ -1,9 +1,9 @@
 //! Serves programs built on older libraries, which expect a job's result in the topic `results.<queue>`, with the job's
 //! id as its key. A result in that form is called *released*.
 //!
-//! If an older library has published the job, its result is really stored in that topic. The result of a job from
-//! `ENQUEUE` is not, because every job would then cost a key. Instead, a read or subscription of exactly that key gets
-//! a synthetic record, built from the note that has the job's result.
+//! If an older library has published the job, its result is really stored in that topic. Jobs from `ENQUEUE` store
+//! nothing there, because every job would add a key to the topic. Instead, a client that reads or subscribes to such a
+//! job's id gets a synthetic record, built from the note that has the job's result.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ use wiber_state::{Committed, JobView, Signal, State, StoredResult};
 use super::records::Detail;
 use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
 
-/// The content type and the body of the result of a handler that returns nothing.
+/// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const NOTHING: &[u8] = b"null";
 
-/// The job that a released result belongs to.
+/// Identifies the job of a result that is written to `results.<queue>`, where older client libraries read it.
 pub(crate) struct Address {
     pub id: String,
     pub offset: u64,
     pub keep_ms: u64,
 }
 
-/// Turns the note with a result into a message for `results.<queue>`.
+/// Converts `note`, which holds a job's result, into a message for `results.<queue>`.
 pub(crate) fn to_released(note: &mut Record, queue: &str, address: Address) {
     let is_missing = note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR);
     note.headers
@@ -54,8 +54,8 @@ fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
     )
 }
 
-/// Returns the done job with this id, if an older library would expect its result in `results.<queue>` and that topic lacks
-/// it.
+/// Returns the done job `id` if its result is missing from the topic `results.<queue>`, where older client libraries
+/// look for it.
 fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let view = newest(state, queue, id)?;
     let (begin_ms, end_ms) = view.lifetime_ms?;
@@ -71,8 +71,8 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
 }
 
 impl Replica {
-    /// Builds a synthetic result record for a read of the key `id`, if `topic` is `results.<queue>` and does not store
-    /// that job's result. The record gets the topic's next offset.
+    /// Answers a read of the key `id` in the topic `results.<queue>` when that topic has no record of the job's result.
+    /// Builds a synthetic record from the job, and gives it the topic's next offset.
     pub(crate) async fn result_as_record(
         &self,
         topic: &str,
@@ -129,8 +129,8 @@ pub(crate) struct ResultFeed {
     id: String,
     listener: Listener,
     signal: Option<Signal>,
-    /// The serial of the job to skip: its result was already sent, or existed before a subscription that wants only new
-    /// records.
+    /// The serial of a job whose result must not be sent. Either that result was already sent, or the subscription
+    /// wants only new records and the result is older.
     passed: Option<u64>,
 }
 

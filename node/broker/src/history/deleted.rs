@@ -1,12 +1,12 @@
 //! Remembers marks (term, checksum and running hash) of log entries that retention has deleted.
 //!
-//! The problem: two nodes compare their logs at entries that both have. If one of them was away for long, the other one
-//! may have deleted all of these. A snapshot would then replace the log of one node, even if it has committed other
-//! entries.
+//! The problem: two nodes compare their logs at entries that both have. If one node was away for long, the other may
+//! have deleted all shared entries. A snapshot would then overwrite the first node's log unchecked, even if that log
+//! has conflicting committed entries.
 //!
 //! The method: each leader writes a single history, so two histories can only separate at the start of a term. Before
-//! retention deletes entries, each node saves the marks of the first entries of every term among them. These marks are
-//! hashes over the whole log up to the entry, so they also cover earlier terms.
+//! retention deletes entries, each node saves the marks of the first entries of every term in the deleted range. These
+//! marks are hashes over the whole log up to the entry, so they also cover earlier terms.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -18,8 +18,8 @@ use wiber_storage::{Log, Mark};
 
 use super::compare::NO_HASH;
 
-/// The number of entries at the start of each term whose marks are kept. One would not be enough: the first entries have
-/// no records and can be the same in two histories.
+/// At the start of each term, marks are kept for this many entries. A single mark would not be enough: a term's first
+/// entries have no records, so they can be identical in two logs that diverge afterwards.
 pub(super) const MARKS_PER_TERM: u8 = 16;
 /// Maximum number of marks. The oldest ones are dropped. This is enough for 256 terms.
 const MAX_MARKS: usize = 4_096;
@@ -62,7 +62,7 @@ impl DeletedEntries {
         self.marks.lock().get(index)
     }
 
-    /// Returns the indexes of the newest marks up to the entry `last`, at most [`MARKS_PER_TERM`].
+    /// Returns the log indexes of the newest [`MARKS_PER_TERM`] marks, or fewer. Ignores marks after the index `last`.
     pub(super) fn newest(&self, last: u64) -> Vec<u64> {
         let marks = self.marks.lock();
         let known = marks.known.iter().rev().map(|mark| mark.index);
@@ -80,7 +80,8 @@ impl DeletedEntries {
         saved.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
     }
 
-    /// Forgets all marks, because a snapshot replaces the log. The file is ignored after that.
+    /// Forgets all marks. Called when a snapshot replaces the log. The marks saved in the file are ignored from then
+    /// on.
     pub(crate) fn forget(&self) {
         *self.marks.lock() = Marks::default();
     }
@@ -89,7 +90,7 @@ impl DeletedEntries {
 /// The marks of the deleted entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
-    /// The marks, sorted by index. Every term that began after the first mark has its start in this list.
+    /// The marks, sorted by index. From the first mark on, the list includes the first entry of every Raft term.
     known: Vec<Mark>,
     end_index: u64,
 }
@@ -112,7 +113,7 @@ impl Marks {
         })
     }
 
-    /// Adds the marks of the entries up to `last`, which the log still has.
+    /// Adds the marks of the entries up to index `last`. Call it before those entries are deleted from the log.
     fn add(&mut self, log: &Log, last: u64) -> io::Result<()> {
         let first = first_index(log);
         if self.end_index < first {

@@ -1,4 +1,5 @@
-//! Decides whether this node may go on after its committed log was found to differ from another member's.
+//! Decides whose log the majority supports when this node's committed log differs from another member's. That
+//! determines whether this node may keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use wiber_protocol::ids::RaftId;
 
 use super::{Agreement, Comparison};
 
-/// This node's place in a conflict between the members' committed logs.
+/// Whether the majority agrees with this node when the members' committed logs conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// No voter's committed log is known to differ from this node's.
@@ -28,7 +29,8 @@ pub(crate) struct Conflict {
 }
 
 /// Returns this node's standing, given the latest comparisons. A voter supports this node only if their logs match at
-/// or beyond the first disputed entry. A shorter log fits both sides.
+/// or beyond the first disputed entry. A log that ends before that entry is consistent with both sides, so it supports
+/// neither.
 pub(crate) fn standing(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],

@@ -18,8 +18,8 @@ use wiber_storage::{BLOCK_BYTES, Loan};
 
 use super::{Index, Written};
 
-/// If more jobs than this wait for the [`super::IndexWriter`], the node stops applying log entries. On a full disk,
-/// [`MAX_UNSAVED_BYTES`] applies instead.
+/// The node stops applying log entries while the queue of the [`super::IndexWriter`] has more items than this. On a
+/// full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
 const MAX_JOBS: usize = 4;
 
 /// If the disk is full and the unsaved index segments in memory exceed this size in bytes, the node stops applying log
@@ -134,8 +134,8 @@ impl Index {
         self.reserve_if_possible(written, 0)
     }
 
-    /// Restores the reservation after a snapshot or a larger reservation has failed: empties the temporary file and
-    /// reserves its previous size again.
+    /// Restores the reservation after a failed attempt to write a snapshot or to reserve more space. Empties the
+    /// temporary file, and reserves its previous size again.
     pub(super) fn reset_reservation(&self, written: &Written) -> io::Result<()> {
         let path = temporary(&self.cut_path());
         let again = || {

@@ -118,7 +118,8 @@ fn take_unknown(unknown: &mut Map<String, Value>) -> Vec<String> {
         .collect()
 }
 
-/// Fails if `is_corrected` is set. A `pedantic` client wants an error where the server would otherwise correct a value.
+/// Returns the error `text` if `is_corrected` is true. In NATS's `pedantic` mode, the server refuses a value that it
+/// would otherwise silently adjust.
 fn refuse_correction(is_corrected: bool, text: &str) -> Result<(), ApiError> {
     require_with(!is_corrected, (400, 10157), format_args!("pedantic mode: {text}"))
 }
@@ -162,7 +163,7 @@ fn limit(value: i64) -> Option<u64> {
     u64::try_from(value).ok().filter(|limit| *limit > 0)
 }
 
-/// Rounds a positive time up to milliseconds.
+/// Converts nanoseconds to milliseconds, rounding up. Returns `None` unless `ns` is positive.
 fn millis(ns: i64) -> Option<u64> {
     limit(ns).map(|ns| ns.div_ceil(1_000_000))
 }

@@ -1,8 +1,8 @@
 //! Finds the groups and NATS consumers that need an operator's attention, for the alerts and the dashboard.
 //!
-//! There may be 100,000 groups, and the metrics can name only a few. So the node itself remembers since when each group has
-//! had each trouble, and names the groups that have had it longest. If any group passes an alert's threshold, a named group
-//! has passed it too, so the alert fires.
+//! There may be 100,000 groups, and the metrics can name only a few. So the node samples all groups in periodic
+//! *rounds*, and records when each problem (*trouble*) began. The metrics name the groups whose trouble has lasted
+//! longest. These groups are the first to reach an alert's duration, so no alert is missed.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -18,7 +18,7 @@ use super::progress::{Facts, Pace, open};
 
 /// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
-/// A group is in trouble for this long after a dead letter.
+/// How long a group is reported with the trouble `DeadLetters` after a new dead letter.
 const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
 /// A group is in trouble for this long after it has lost a job, so that a loss in the night is still shown in the morning.
 const AFTER_LOSS: Duration = Duration::from_hours(24);
@@ -28,17 +28,20 @@ const HIGH_LAG: u64 = 10_000;
 /// Why a group may need an operator's attention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// The group has given up on a record lately. The trouble's start is the time of the last dead letter.
+    /// The group has recently produced a dead letter. The start time shown for this trouble is that of the latest dead
+    /// letter.
     DeadLetters,
     ParkedKeys,
     /// Records wait, and the group has no member that can take them.
     NoMember,
-    /// Records wait for their first delivery, but the oldest open record stays the same and the lag does not fall.
+    /// The group makes no progress: it has a backlog, its oldest unfinished record stays the same, and its lag does not
+    /// fall.
     Stuck,
     Lag,
-    /// Records were deleted lately before the group had ended them. The trouble's start is the time of the last loss.
+    /// Records were recently deleted before the group had finished them. The start time shown for this trouble is that
+    /// of the latest loss.
     LostJobs,
-    /// Records wait, and the group is paused. This replaces `NoMember`, `Stuck` and `Lag`.
+    /// Records are waiting while the group is paused. Reported instead of `NoMember`, `Stuck` and `Lag`.
     Paused,
 }
 
@@ -79,7 +82,7 @@ pub struct Troubled {
 /// Numbers of lost jobs, by topic and group.
 pub(crate) type Losses = BTreeMap<(String, String), u64>;
 
-/// The result of one round.
+/// The result of one periodic check of all groups.
 #[derive(Debug, Default)]
 pub struct Findings {
     pub troubles: Vec<Troubled>,
@@ -112,11 +115,11 @@ impl Findings {
     }
 }
 
-/// A group at one moment. Groups that have had nothing to do since the node's start need no sample.
+/// A group's counters at one moment. A group that has been idle since the node started need not be sampled.
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub line: GroupLine,
-    /// The records that are delivered and not done, without the parked and the sleeping ones.
+    /// The number of pending records, not counting those that are parked or sleeping.
     pub pending: u64,
     pub facts: Facts,
 }
@@ -136,7 +139,7 @@ struct Seen {
     since: [Option<Instant>; Trouble::ALL.len()],
 }
 
-/// Compares each round of samples with the one before.
+/// Detects troubles by comparing each group's current sample with its sample from the previous round.
 #[derive(Default)]
 pub(crate) struct Watch {
     /// The previous round's observations, by topic and group. `None` before the first round.
@@ -157,7 +160,8 @@ impl Watch {
         }
     }
 
-    /// Returns which publish times to read from the log for this group: `[oldest open job, last started job]`.
+    /// Returns two flags that say whose publish time must be read from the log: `[the group's oldest unfinished job,
+    /// its most recently started job]`.
     pub(crate) fn wants_times(&self, sample: &Sample) -> [bool; 2] {
         let key = (sample.line.topic.clone(), sample.line.group.clone());
         let known = self.seen.as_ref().and_then(|all| all.get(&key));

@@ -13,7 +13,7 @@ use crate::clock::Elapsed;
 pub(crate) enum ElectionCause {
     /// The leader's port refuses connections.
     ProcessGone { leader: RaftId },
-    /// The leader sends nothing. `suspicion` is φ, if it is known.
+    /// The leader has stopped sending. `suspicion` is the value φ of the phi accrual failure detector, if known.
     Silent {
         leader: RaftId,
         silence: Elapsed,
@@ -29,7 +29,7 @@ pub(crate) enum ElectionCause {
     NoWinner { term: u64 },
     /// The election timeout passed, and nothing more is known.
     Timeout,
-    /// The leader has been silent for several timeouts, in which this node found no majority.
+    /// The leader has been silent for several election timeouts, and this node has reached no majority in that time.
     Outage { leader: RaftId, silence: Elapsed },
 }
 

@@ -71,7 +71,7 @@ impl Raft {
         let (responder, mut applied) = ProgressResponder::complete_only();
         let write = self.0.write(proposal).with_leader(leader_of(term));
         write.responder(responder).await.map_err(|_| EngineStopped)?;
-        // The engine answers this empty request only after it has handled the proposal.
+        // Send an empty request as a barrier: the engine answers it only after it has handled the proposal.
         self.0.with_raft_state(|_| ()).await.map_err(|_| EngineStopped)?;
         Ok(match unconstrained(&mut applied).now_or_never() {
             Some(answer) => Proposed::Decided(answer.map_or(Decision::Unknown, Decision::from)),

@@ -1,5 +1,5 @@
-//! Remembers which log formats the other nodes read, also across restarts. So a member that is down does not keep the
-//! cluster from switching the format.
+//! Remembers which log formats the other nodes can read, and saves that across restarts. The cluster can therefore
+//! switch to a newer format while a member is down.
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,8 +9,8 @@ use wiber_protocol::{ids::RaftId, rpc::MaxFormat};
 
 use crate::platform::runtime;
 
-/// Maximum number of remembered nodes. At this limit, a new node replaces an arbitrary one. A running member is noted
-/// again within a second.
+/// Maximum number of remembered nodes. At this limit, a new node replaces an arbitrary one. If that evicts a running
+/// member, the member reports its format again within a second.
 const MAX_PEERS: usize = 256;
 /// The pause after a failed write of the file.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);

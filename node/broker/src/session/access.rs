@@ -19,12 +19,13 @@ use crate::{
 
 /// How long a session caches the confirmation that this node has caught up with the leader.
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
-/// How long a session caches a failed confirmation, so that pipelined requests do not each wait for the timeout.
+/// How long a session remembers that this node could not confirm that it has caught up with the leader. Without this
+/// cache, each pipelined request would wait for the timeout again.
 const FAILED_FOR: Duration = Duration::from_millis(100);
 /// How long requests such as `HISTORY` wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `(result of the check that this node is current, time at which that result expires)`.
+/// A cached check that this node has caught up with the leader: `(result, expiry time)`.
 pub(super) type Confirmation = (Result<(), ReadIndexError>, Instant);
 
 impl Session {
@@ -56,7 +57,8 @@ impl Session {
         self.check_keys(topic, None)
     }
 
-    /// Hides the setting `keys` of a group from a user who may not read the topic, because it can name a key.
+    /// Hides a group's key filter, `keys`, if the user may not read the topic. The filter could reveal the key of a
+    /// record.
     pub(super) fn hide_filter(&self, topic: &str, keys: &mut Option<String>) {
         if keys.is_some() && self.check_reader(topic).is_err() {
             wiber_protocol::text::hide(keys);
@@ -99,7 +101,7 @@ impl Session {
 
     /// Waits a while for a node that is still starting.
     pub(super) async fn await_start(&self) {
-        // After a timeout, the caller's next check reports that the node is not serving.
+        // Ignore a timeout here. The caller's next check will report that the node is not serving.
         drop(timeout(START_TIMEOUT, self.broker.loaded()).await);
     }
 }

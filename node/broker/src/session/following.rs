@@ -1,4 +1,4 @@
-//! Follows a topic or a pattern for a user.
+//! Serves a user's subscription to one topic, or to all topics that match a pattern, and checks the user's rights.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -27,7 +27,7 @@ pub struct Following {
 }
 
 impl Session {
-    /// Starts a subscription. The session's earlier writes do not count as new records.
+    /// Starts a subscription. If it asks only for new records, it does not get those that this session wrote earlier.
     pub async fn follow(&self, command: &KeySubscribeCommand<'_>) -> Result<Following, ReadError> {
         let (request, keys) = (
             &command.subscribe,

@@ -77,7 +77,7 @@ pub struct Reading<'a> {
     query: Query<'a>,
     left_bytes: usize,
     unread: Selection,
-    /// The topic's offsets at the time of the first record. `None` until a record has been written out.
+    /// The topic's offsets as they were when this read wrote out its first record. `None` until then.
     shown: Option<ReadEnd>,
     /// The remaining pages of a read that went backwards from the end of the topic.
     newest: Option<(newest::Pages, ReadEnd)>,

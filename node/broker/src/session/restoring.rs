@@ -45,7 +45,8 @@ impl<E: Into<AccessError>> From<E> for RestoreError {
 const UNFIT: &str = "the records do not fit the restore; use a `wiber` of the nodes' version, and restore a dead-letter topic that is in use under another name";
 
 impl Session {
-    /// Fails unless the user may restore topics. A port asks before it reads a large request.
+    /// Fails unless the user may restore topics. A port calls this first, so that it does not read a large request only
+    /// to refuse it.
     pub fn check_restorer(&self) -> Result<(), Forbidden> {
         let checked = self
             .rights

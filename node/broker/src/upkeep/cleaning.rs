@@ -39,11 +39,11 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// latency.
 const PAUSE_PER_WORK: u32 = 256;
 /// The minimum urgency during an erasure or on a nearly full disk. Each level of urgency divides `PAUSE_PER_WORK` by
-/// four, so at this level the pause after a chunk lasts as long as copying the chunk.
+/// four, so at this level the cleaner pauses for as long as it has just worked.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// How long a round of copying waits for the previous cut to free its space.
+/// Before cleaning copies more records, it waits at most this long for the previous cut to free disk space.
 const DELETING: Duration = Duration::from_secs(3);
 
 /// The reason why cleaning stopped before it was done.
@@ -65,7 +65,8 @@ struct Situation {
     expired: Option<u64>,
     unerased: Option<u64>,
     pressure: Pressure,
-    /// The dead bytes, in coarse units: an eighth of a segment, or `least_gain` while a disk is nearly full.
+    /// The size of the deleted records still on disk, in coarse units so that small changes trigger no new survey. The
+    /// unit is an eighth of a segment, or `least_gain` while a disk is nearly full.
     dead: u64,
     /// The size of the unsealed index segment, in the unit of `dead`. Set only while queues wait for disk space.
     unsealed: Option<u64>,
@@ -187,8 +188,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     }
 }
 
-/// Shortens a round of copying so that it fits on the members' disks. If nothing fits, retries until `until`. A round
-/// that cannot finish would use up the reserves and free nothing.
+/// Plans a round of copying that is small enough for the members' disks. If nothing fits, retries up to the deadline
+/// `until`. A larger round could not finish, so it would use up the reserves and free nothing.
 async fn await_room(
     replica: &Replica,
     segments: &[(u64, Usage)],
@@ -198,7 +199,8 @@ async fn await_room(
     loop {
         let room_bytes = members::room_for_copies(replica).await;
         let fit = |bytes| plan::fit(segments, last_index, bytes);
-        // Try half of the free space first, because workers need the same space meanwhile.
+        // First try to fit the copies into half of the free disk space, because workers also need space during the
+        // copying.
         match fit(room_bytes / 2).or_else(|_| fit(room_bytes)) {
             Err(_) if Instant::now() < until => sleep(PERIOD / 50).await,
             fitted => return fitted.map_err(Interrupted::NoRoom),
@@ -216,8 +218,8 @@ fn purged_bytes(replica: &Replica) -> u64 {
     }
 }
 
-/// Seals the newest index segment, so that it can be cleaned, if a full disk needs the space. Returns whether it
-/// sealed.
+/// If a full disk needs space, seals the newest index segment so that it can be cleaned. Returns whether the segment
+/// was sealed.
 async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, Interrupted> {
     let (space, least_bytes) = (&replica.disk_space, replica.disk_space.least_gain());
     let (format, usage, unsealed_bytes) = {
@@ -228,8 +230,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    // If a queue is waiting for disk space (`is_starved`), seal even if `gain` is small. Workers mostly write records
-    // without a body, and `gain` does not count such records.
+    // If a queue is waiting for disk space (`is_starved`), seal even if the estimated `gain` is small. The estimate is
+    // too low then: it ignores records without a body, and workers mostly write such records.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
         || (pressure.is_high && is_last_resort(replica, pressure, gain));
@@ -247,7 +249,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     commit(replica, term, step.into()).await.map(|()| true)
 }
 
-/// Waits while the snapshot of a cut is written or a backup keeps the log, so that copies do not pile up on the disk.
+/// Waits while the deletion of old log files is delayed, because a cut's snapshot is being written or a backup still
+/// needs the files. Copying more records in that time would only fill the disk.
 async fn await_deletion(replica: &Replica) {
     let is_writing = || {
         matches!(

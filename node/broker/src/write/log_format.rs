@@ -37,10 +37,10 @@ pub(crate) struct LogFormat {
     pub(crate) log: Log,
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) local: Arc<Local>,
-    /// The format to which a log without any record is switched.
+    /// The initial log format of a new cluster. A log that has no records yet switches to it automatically.
     pub(crate) first: u32,
-    /// Held during the switch and while a learner is added, so that an older node cannot join after the members were
-    /// checked.
+    /// Held during a switch of the log format, and while a learner is added. Otherwise a node that cannot read the new
+    /// format could join just after the switch has checked all members.
     pub(crate) members_lock: Mutex<()>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct LogFormat {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Switch {
     Done,
-    /// A member has not said that it reads the format.
+    /// A member has not yet confirmed that it can read the new log format.
     Blocked,
     /// This node is not currently a leader with a majority.
     Undecided,
@@ -90,21 +90,21 @@ impl LogFormat {
         self.state.read().log_format()
     }
 
-    /// Returns whether the leader of `term` has applied an entry of its own. Until then, earlier switches and records may
-    /// be missing in its state.
+    /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Until then, its state may
+    /// lack format switches and records from earlier terms.
     pub(crate) fn has_applied(&self, term: u64) -> bool {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
 
-    /// Returns whether the log is empty and has yet to switch to the format of new clusters. After a restart, a log
-    /// with records can also look new until [`Self::has_applied`] is true.
+    /// Returns whether the cluster is new: its log has no records, and has not yet switched to the initial format
+    /// `first`. After a restart, this can wrongly return true until [`Self::has_applied`] is true.
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
     }
 
-    /// Returns the format in which a new log begins: the newest one that all members accept. The exception is a member
-    /// whose version is too old for format 3: the log then begins in format 1.
+    /// Returns the format in which a new log begins: the newest one that all members accept. But if any member's
+    /// version is too old for format 3, the log begins in format 1.
     fn founding_format(&self) -> u32 {
         let mut format = self.first;
         while let Some(obstacle) = self.obstacle(format).filter(|_| format > 1) {
@@ -117,7 +117,8 @@ impl LogFormat {
         format
     }
 
-    /// Returns the minimum format that the log should have, independent of any request, and the reason.
+    /// Returns `(format, reason)` for the lowest log format that the cluster needs even if no request asks for a newer
+    /// one.
     pub(crate) fn standing_demand(&self) -> (u32, Cause) {
         if self.is_new()
             && let format @ 2.. = self.founding_format()
@@ -201,8 +202,8 @@ impl LogFormat {
             if self.obstacle(format).is_some() {
                 return Switch::Blocked;
             }
-            // A new cluster goes straight to its founding format, even if a request arrives before the periodic task
-            // has switched.
+            // A new cluster switches directly to the log format with which it was founded. The periodic task normally
+            // does that, but a request that needs a lower format may arrive first.
             let (format, cause) = match self.standing_demand() {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),

@@ -65,9 +65,10 @@ pub struct Consumer {
 /// The fields that decide when a consumer next tries to deliver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pace {
-    /// When a group must dispatch again even if nothing else happens.
+    /// The time at which a group must next try to deliver jobs, even if nothing else happens.
     pub wake_ms: Option<u64>,
-    /// Whether the last dispatch left a member with room. If so, a new record triggers another dispatch.
+    /// Whether some member could still take more jobs after the last round of deliveries. If so, a new record triggers
+    /// another round.
     pub has_capacity: bool,
     /// The consumer delivers nothing before this time, because a worker has deferred the whole consumer.
     pub deferred_until_ms: u64,
@@ -158,7 +159,7 @@ impl Consumer {
         self.pending.max_attempts_of(self.pending.get(&offset)?)
     }
 
-    /// Returns the offset of the dead letter that holds a copy of the redriven or parked job at `offset`.
+    /// For the redriven or parked job at `offset`, returns the offset of its copy in the dead-letter topic.
     pub fn copy_of(&self, offset: u64) -> Option<u64> {
         self.pending.copy_of(offset)
     }
@@ -168,7 +169,7 @@ impl Consumer {
         now_ms.saturating_add(self.definition.ack_timeout_ms(attempt))
     }
 
-    /// Returns the consumer's use of the limits that all consumers share.
+    /// Returns how much this consumer counts towards the limits that all consumers share.
     pub(super) fn load(&self) -> Load {
         let (tally, retries_apart) = (
             self.pending.tally(),

@@ -9,7 +9,7 @@ use crate::{Row, Topic, Versions};
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
 /// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. Even with expensive filters,
-/// a step may visit [`FEWEST_VISITS`] records.
+/// a step is allowed at least [`FEWEST_VISITS`] records.
 const STEP_COST: u64 = 1 << 20;
 const FEWEST_VISITS: usize = 64;
 
@@ -22,8 +22,8 @@ pub struct Selector<'a> {
     pub filters: &'a [Pattern],
     /// Below this offset, only the newest record of each key is wanted.
     pub newest_below: u64,
-    /// If true, a record without a key matches no filter. Groups set this. Otherwise the topic's name serves as the
-    /// subject.
+    /// If true, a record without a key matches no filter, as groups require. If false, the filters are matched against
+    /// the topic's name in place of the missing key.
     pub needs_key: bool,
 }
 

@@ -55,7 +55,7 @@ struct Facts {
     /// For an unreported crash: `(register number, time from which a worker may claim it)`.
     crash: Option<(u64, u64)>,
     /// How much the card counts towards `max_ended_jobs`: 1 for the card and 1 for each step, because steps take memory
-    /// too. While the card cannot be removed yet, `finished` is 0 and `open_steps` counts the steps.
+    /// too. For a card that cannot be removed yet, this is 0, and the steps count in `open_steps` instead.
     finished: u64,
     open_steps: u64,
 }
@@ -173,7 +173,8 @@ impl Cards {
         self.pages.range(key..).next().map(|(key, _)| *key)
     }
 
-    /// Returns `(earliest end of a removable card, page)` for each page that has such cards, earliest first.
+    /// Returns `(end time, page)` for each page that has removable cards, earliest first. The time is the earliest at
+    /// which the job of one of those cards ended.
     pub(crate) fn by_finish(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }
@@ -219,8 +220,7 @@ impl Cards {
             .map(|(_, offset)| *offset)
     }
 
-    /// Finds the cards whose dead letters have offsets in the range `letters`. Returns the slot of the card with the
-    /// lowest such offset.
+    /// Finds the first dead letter in the offset range `letters` that belongs to a card, and returns that card's slot.
     pub(crate) fn first_of_letters(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
         let mut found = self
             .indexes
@@ -229,7 +229,7 @@ impl Cards {
         found.next().map(|(_, offset)| Slot::Offset(*offset))
     }
 
-    /// Returns the highest offset below `end` of a card that has a dead letter.
+    /// Returns the offset of the last job before `end` that has a dead letter, in the register `number`.
     pub(crate) fn last_with_letter(&self, number: u64, end: u64) -> Option<u64> {
         let last = self
             .indexes
@@ -239,8 +239,8 @@ impl Cards {
         last.map(|(_, offset)| *offset)
     }
 
-    /// Returns the slot of the first job that died by a crash or timeout, and that a worker may claim for reporting at
-    /// `now_ms`.
+    /// Returns the slot of the next job whose crash is due to be reported. Such a job died by a crash or timeout, and a
+    /// worker may claim the report at `now_ms`.
     pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
         let mut due = self
             .indexes

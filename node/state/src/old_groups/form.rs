@@ -1,4 +1,5 @@
-//! The encoding of consumer groups in a checkpoint.
+//! The encoding of consumer groups in a checkpoint. Below, a field's name is followed by its type, `·` separates
+//! fields, `{ }*` repeats `count` times, and `-` is a subtraction.
 //!
 //! ```text
 //! groups = count varint, { topic bytes · group bytes · ack_timeout_ms varint · max_deliveries varint · next_offset varint

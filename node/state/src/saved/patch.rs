@@ -3,10 +3,11 @@
 //!
 //! Both versions are split into blocks at content-defined boundaries, as in Muthitacharoen and others, "A Low-bandwidth
 //! Network File System" (2001). So an insertion changes only the block around it, and the patch copies all other
-//! blocks.
+//! blocks. In the layout below, `·` separates fields and `{ }*` repeats. Each repetition has literal new bytes, and
+//! then the range to copy from the previous version.
 //!
 //! ```text
-//! patch = length · crc32c u32 · { new bytes · start · length }*      each range is copied from the previous version
+//! patch = length · crc32c u32 · { new bytes · start · length }*
 //! ```
 
 use std::{

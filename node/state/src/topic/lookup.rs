@@ -21,7 +21,7 @@ pub struct SegmentRange {
 }
 
 /// A range of the topic's offsets that cleaning has copied into one chunk. The range starts after the previous run's
-/// `last_offset`. Records that have a table row are not located through runs.
+/// `last_offset`. A record in the topic's key table needs no run, because its row stores its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedRun {
     pub last_offset: u64,
@@ -96,7 +96,7 @@ impl Topic {
             .or_else(|| Some(self.copied_run(offset)?.log_index))
     }
 
-    /// Notes that the chunk that begins at `log_index` contains the record at `offset`.
+    /// Notes that cleaning has copied the record at `offset` into a chunk. `log_index` is the chunk's first address.
     pub(crate) fn note_copy(&mut self, offset: u64, log_index: u64) {
         let runs = &mut self.rare_mut().copied;
         match runs.last_mut().filter(|run| run.log_index == log_index) {
@@ -111,7 +111,8 @@ impl Topic {
         }
     }
 
-    /// Removes the ranges of the segments up to the log entry `cut`, and the copied runs below the topic's start.
+    /// Drops the index data that a cut makes obsolete: the `segment_ranges` up to the log index `cut`, and the `copied`
+    /// runs that end before the topic's first offset.
     pub(crate) fn forget_places(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
         self.segment_ranges.shrink_to_fit();
@@ -146,8 +147,8 @@ impl Topic {
         );
     }
 
-    /// Calls `report` with the location in the log and the weight of the stored records, from the offset `start` on.
-    /// One call covers a table row or a range of records. Stops after `limit` rows or spans, and then returns the
+    /// Tells cleaning where the topic's live records are, from the offset `start` on. Calls `report(location in the
+    /// log, weight)` for each table row or range of records. Stops after `limit` rows or spans, and then returns the
     /// offset at which to continue.
     pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(Home, u64)) -> Option<u64> {
         let rows = || {

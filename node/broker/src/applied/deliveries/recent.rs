@@ -1,7 +1,8 @@
 //! Remembers which records were recently granted to consumer tasks on other nodes.
 //!
-//! A *result* is the list of grants that one request of a task has produced. A node that cannot apply its own request
-//! asks the leader for the result, so that it can give the records back unsent.
+//! A *grant* allows a task to send one record to a client, and a *result* is the list of grants for one request. A node
+//! normally learns the result by applying the request. If it cannot, it asks the leader for the result, so that it can
+//! give the records back unsent.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use wiber_state::{Delivery, Grant};
 use super::mailbox_of;
 
 /// The maximum total weight of the remembered results, which is about 6 MB. Above this weight, the oldest results are
-/// forgotten. Their nodes then learn the grants only by applying the log.
+/// forgotten. A node whose result was forgotten can learn it only by applying the log.
 const MAX_WEIGHT: usize = 1 << 18;
 /// Older results are forgotten, because a node that needs a result asks within seconds. Without this limit, the results
 /// of ended tasks would pile up for hours.
@@ -18,7 +19,8 @@ const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct Recent {
-    /// Maps a mailbox to the `by_age` key of its newest result. A task waits for one result at a time.
+    /// For each mailbox, the key in `by_age` of the newest result. One result is enough, because the task that owns a
+    /// mailbox waits for only one result at a time.
     newest: BTreeMap<u64, u64>,
     /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
     by_age: BTreeMap<u64, (u64, u64, Vec<Grant>)>,

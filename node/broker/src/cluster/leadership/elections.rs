@@ -1,12 +1,12 @@
-//! Keeps the Raft engine from blaming the leader when this node itself did not run.
+//! Prevents needless elections when the leader only seems silent because this node's own process was stalled.
 //!
 //! On an overloaded or suspended machine, the engine's election timeout passes while the leader's heartbeats wait in
 //! this node's sockets. Without this module, the engine would start an election before it reads them. If several nodes
 //! share the machine, they would all miss the heartbeats, and the election would succeed. So the engine may start
 //! elections only after the leader has been silent while this node ran.
 //!
-//! A node that can win no election starts none: a removed node, one whose disk hangs, and one whose committed log keeps
-//! it from leading.
+//! A node also starts no election if it cannot become the leader: because it was removed, because its disk hangs, or
+//! because its committed log conflicts with other members' logs.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Decides the next step of a change of the members that an operator requested.
+//! Decides the next step of a membership change that an operator has requested.
 //!
-//! The decision depends only on the current membership and on the change. So a change that was interrupted, for example
-//! by the loss of the leader, continues where it was when it is requested again.
+//! The decision depends only on the current membership and on the change. If a change is interrupted, for example by
+//! the loss of the leader, requesting it again therefore resumes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ impl Situation {
         self.voters.values().chain(self.learners.values())
     }
 
-    /// Returns an error if `name` is unknown, but another node has almost the same name.
+    /// Fails if no node is called `name`, but some node's name differs from it only in upper and lower case.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let nodes = || self.members().chain(&self.known);
         if nodes().any(|node| node == name) {
@@ -74,7 +74,7 @@ pub(crate) enum Refusal {
     /// The member to remove does not exist.
     #[error("{0}")]
     NoSuchMember(String),
-    /// The member that is to replace another one is a member already.
+    /// A replacement was requested, but the new node is already a member.
     #[error("{0}")]
     AlreadyMember(String),
     /// The name of the new member differs from that of another node only in upper and lower case.

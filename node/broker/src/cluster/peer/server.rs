@@ -130,7 +130,8 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
         match request {
             request if is_for_hung_disk(&request, &server) => {
                 let response = match request {
-                    // This request needs no disk. Answer it here, because requests that wait for the disk may hold all slots.
+                    // This request needs no disk, so it is answered although the disk hangs. Answer it inline, because
+                    // requests that wait for the disk may have used up the limit on concurrent requests.
                     Request::Configuration { known } => server.local.agreement.answer(known),
                     _ => Response::Refused(DISK_HANGS.to_owned()),
                 };
@@ -197,8 +198,8 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
     None
 }
 
-/// Returns whether the request must not reach its handler because the disk hangs. The handler could wait for the disk, or its
-/// answer could make the sender rely on this node.
+/// Returns whether this node's disk hangs and the request must therefore bypass its handler. The handler might block on
+/// the disk, or its answer might make the sender count on this node.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;

@@ -1,5 +1,5 @@
-//! Copies the snapshot at the cut from another node, if this node has no intact copy. The state at an entry is the same
-//! on every node, so any snapshot will do that leaves no gap before this node's log.
+//! Repairs the snapshot that replaces the log's deleted start, by fetching a copy from another node. All nodes have the
+//! same state at a given entry, so any snapshot is usable if there is no gap between it and this node's log.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -33,8 +33,8 @@ struct Fetched {
     bytes: Bytes,
 }
 
-/// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version that
-/// cannot be asked, or has no intact snapshot.
+/// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version too old
+/// for this request, or has no intact snapshot.
 async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
     let link = links.to(member);
     let target = link
@@ -148,7 +148,8 @@ impl ClosedLog {
         self.index_dir.join(CUT)
     }
 
-    /// Answers [`Request::Cut`], also before the node has a `replica`.
+    /// Answers [`Request::Cut`], in which another node asks for this node's snapshot. Also works during startup, while
+    /// `replica` is `None`.
     pub(crate) async fn answer_cut(
         &self,
         replica: Option<&Replica>,

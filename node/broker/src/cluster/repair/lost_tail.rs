@@ -1,4 +1,5 @@
-//! Settles whether the entries that recovery has removed from the end of the log were acknowledged.
+//! Handles a *lost tail*: damaged entries that recovery has removed from the end of the log. The node must find out
+//! whether those entries were acknowledged.
 //!
 //! Until that is known, the node votes as if it still had these entries. It votes only for a log that reaches the *bound*:
 //! the highest log id that the removed entries can have had. Its own log is below the bound, so it cannot lead.
@@ -47,7 +48,7 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
         tokio::time::sleep(PAUSE).await;
     }
     bound.lower_to(None);
-    // After an error the log has failed, which stops the node.
+    // An error needs no handling here: it means that the log has failed, and that stops the node.
     if replica.log.settle_lost_tail().await.is_ok() {
         repairs.status.lock().lost_tail = None;
         tracing::info!(target: "storage", "the removed end of the log is settled: this node again has every entry of it that another member had");
@@ -68,8 +69,8 @@ fn waiting(from: u64, silent: &[String]) -> String {
     )
 }
 
-/// Asks each other member for its last log id, and stores the answers in `ends`. Lowers the bound if the answers allow
-/// that. Returns the names of the members that have not answered in any round so far.
+/// Asks each other member for its last log id, and stores the answers in `ends`. Then lowers the bound by the two rules
+/// in this module's header. Returns the names of the members that have not answered in any round so far.
 async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId>>) -> Vec<String> {
     let (bound, members) = (replica.log.bound(), replica.other_members());
     let asked = members.iter().map(|(id, member)| async move {
@@ -83,15 +84,16 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
     let silent = members.iter().filter(|(id, _)| !ends.contains_key(id));
     let mut silent: Vec<_> = silent.map(|(_, member)| member.name.clone()).collect();
     silent.sort();
-    // Require a known membership. If the log has lost all entries, `silent` is empty only because no members are known.
+    // Lower the bound only if the membership is known. A log that has lost all entries knows no members, so an empty
+    // `silent` would not mean that all members have answered.
     if silent.is_empty() && replica.raft.state(|state| state.members().next().is_some()) {
         bound.lower_to(ends.values().copied().max().flatten());
     }
     silent
 }
 
-/// Learns the member's last entry by sending a pre-vote request that is never granted. All versions answer this
-/// request.
+/// Asks a member for its last log entry. The question is sent as a pre-vote request that can never be granted, because
+/// every version of Wiber answers pre-votes, and the reply names the last entry.
 async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
     let request = Request::PreVote(VoteRequest {
         vote: Vote {

@@ -129,7 +129,8 @@ impl StreamConfig {
         super::stored(&definition.config)
     }
 
-    /// Returns the configuration with the current settings of its topic, which Wiber's own clients can change too.
+    /// Returns this stream configuration, updated from the current `settings` of its topic. The two can differ, because
+    /// clients that do not use NATS can change the topic too.
     pub(crate) fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
         let max_age = match settings.max_age_ms {

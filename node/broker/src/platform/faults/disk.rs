@@ -1,4 +1,4 @@
-//! A disk whose flushes take longer. The log measures the delay as a part of each flush.
+//! Injects the fault of a slow disk, by delaying each flush. The log's measured flush times include the delay.
 
 use std::{
     io,

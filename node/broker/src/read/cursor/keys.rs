@@ -1,7 +1,8 @@
 //! Follows some keys of a topic.
 //!
-//! Only a record with a followed key wakes the reader, and the watch keeps the offset of the first such record. So the
-//! reader skips all other records without a search, and is not disturbed if they are deleted while it waits.
+//! The reader registers a *watch* for its keys. The first record with a matching key wakes the reader, and the watch
+//! stores that record's offset. The reader jumps straight there, so it needs no search, and it does not matter if the
+//! records in between were deleted.
 
 use wiber_protocol::line::Keys;
 use wiber_state::Committed;
@@ -23,8 +24,8 @@ pub(super) struct FollowedKeys {
 
 impl FollowedKeys {
     pub(super) fn new(replica: &Replica, topic: &str, keys: Keys) -> Self {
-        // Turn `keys` into a pattern for the watch. A literal key is normally a pattern that matches itself. But `>`
-        // must be the last part of a pattern, so cut the key after its first `>` part.
+        // Turn `keys` into a pattern for the watch. A literal key is normally a pattern that matches itself. But `>` is
+        // only valid at the end of a pattern, so the key `a.>.b` is watched as `a.>`.
         let mut parts: Vec<&str> = keys.as_str().split('.').collect();
         if let Some(at) = parts.iter().position(|part| *part == ">") {
             parts.truncate(at + 1);
@@ -39,7 +40,7 @@ impl FollowedKeys {
 }
 
 impl TopicCursor {
-    /// Returns the next records with the followed keys. Returns none at the end of the topic.
+    /// Returns the next records whose keys match the subscription. At the end of the topic, returns an empty list.
     pub(super) async fn keyed_records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         if let Some(followed) = &mut self.keys {
             let first = followed.watch.take_first();

@@ -21,11 +21,12 @@ pub(in crate::read) struct TopicCursor {
     pub(super) topic: String,
     /// The next offset to deliver.
     next: u64,
-    /// Whether the next read skips to the oldest stored record if `next` is already deleted, instead of failing.
+    /// What a read does if the record at `next` is already deleted: true skips to the oldest stored record, false
+    /// fails.
     follows_start: bool,
     /// The log index at which the topic was created, once known. It detects that the topic was recreated.
     created_index: Option<u64>,
-    /// The table to deliver first, for `SUBSCRIBE --table`.
+    /// For `SUBSCRIBE --table`: the current values of the keys that must still be delivered before any new records.
     pub table: Option<TableRest>,
     /// The key filter, if any. Boxed, so that subscriptions without a filter stay small.
     pub(super) keys: Option<Box<FollowedKeys>>,
@@ -52,8 +53,8 @@ impl TopicCursor {
         }
     }
 
-    /// Makes the first read start at the oldest stored record, instead of failing, if the cursor's offset is deleted by
-    /// then.
+    /// Lets the first read skip to the oldest stored record if the record at the cursor has been deleted. Otherwise
+    /// that read would fail.
     pub(in crate::read) fn follow_start(&mut self) {
         self.follows_start = true;
     }

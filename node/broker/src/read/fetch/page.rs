@@ -179,8 +179,9 @@ impl Page {
         Ok(())
     }
 
-    /// Skips the records of `entry` if it lacks the search text, and returns true if they were skipped. Skipping needs
-    /// `next`, the position of the next entry, which tells at which offset the records end.
+    /// In a text search, skips all records of `entry` if its bytes do not contain the text. Returns whether they were
+    /// skipped. `next`, the position of the following entry, gives the offset to skip to; without it, nothing is
+    /// skipped.
     fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((sieve, next)) = self.sieve.as_mut().zip(next) else {
             return false;
@@ -242,7 +243,8 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
-            // Read the whole entry if the reader needs a second piece from disk, or continues right after a cached piece.
+            // Detect a sequential reader: it needs a second piece from disk, or continues right after a cached piece.
+            // In that case return false, so that the caller reads the whole entry.
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records

@@ -1,5 +1,6 @@
-//! Decides whether the cluster's `retention` has deleted records that the reader of a pattern needs. Such a reader skips
-//! all other deleted records silently, because the settings of one topic must not end a subscription to many.
+//! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them.
+//! Records deleted for any other reason are skipped silently, because one topic's settings must not end a subscription
+//! to many topics.
 
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{Age, Topic};
@@ -7,7 +8,8 @@ use wiber_state::{Age, Topic};
 use super::{FetchError, LogPlace};
 use crate::replica::Replica;
 
-/// Returns whether the retention step `expired`, or an earlier one, may have deleted records of the topic.
+/// Returns whether the cluster's retention may have deleted records of `topic`. `expired` is the newest range of log
+/// entries whose records retention has deleted.
 pub(crate) fn may_have_expired(topic: &Topic, expired: Age) -> bool {
     topic.log_start_offset > 1
         && topic.exists()

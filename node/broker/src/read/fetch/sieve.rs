@@ -67,8 +67,8 @@ impl Sieve {
 }
 
 impl Replica {
-    /// Returns the offsets of the records whose body, key, unique name or headers contain `needle`. Reads the records
-    /// at `offsets`, which must be sorted. The caller must limit their total size.
+    /// Searches the records at `offsets` for `needle`, in the body, key, unique name and headers. Returns the offsets
+    /// that match. `offsets` must be sorted, and the caller must limit the total size of the records.
     pub(crate) async fn sift(
         &self,
         topic: &str,

@@ -6,8 +6,8 @@ use super::StatusBoard;
 use crate::raft::RaftState;
 
 impl StatusBoard {
-    /// Returns a warning for each node that is in only one of `cluster.yaml` and the membership. Returns nothing until
-    /// this node is a voter, because it sees outdated memberships while it copies the log.
+    /// Returns a warning for each node that is in `cluster.yaml` but not in the Raft membership, or the reverse.
+    /// Returns nothing until this node is a voter, because a learner sees outdated memberships while it copies the log.
     pub(crate) fn differences(&self, state: RaftState<'_>) -> Vec<String> {
         let own = self.local.identity.raft_id();
         if state.voters().all(|id| id != own) {
@@ -35,7 +35,7 @@ impl StatusBoard {
         found
     }
 
-    /// Returns a warning for each other node that is known to be at another address than `cluster.yaml` says.
+    /// Returns a warning for each other node whose current address differs from its address in `cluster.yaml`.
     pub(crate) fn moved(&self) -> Vec<String> {
         let moved = |configured: &Member| {
             let now = self.links.current(configured)?;

@@ -22,7 +22,7 @@ use crate::{
 
 /// A page of the list takes no further schedule once it has this size.
 const PAGE_BYTES: usize = 512 << 10;
-/// The bytes that each past run of a schedule counts towards `PAGE_BYTES`.
+/// The estimated size of one past run of a schedule, for keeping a page within `PAGE_BYTES`.
 const RUN_BYTES: usize = 128;
 
 impl Session {
@@ -49,8 +49,8 @@ impl Session {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
         let (mut found, mut bytes) = (Vec::<(String, String, Scheduled)>::new(), 0);
         for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
-            // Never end a page between two equal names, because the next page would skip the second. A name with a slash can
-            // equal another schedule's `<queue>/<name>`.
+            // Never end a page between two schedules with the same listed name, because the next page would skip the
+            // second. Names can collide: a schedule named `a/b` is listed like the schedule `b` of the queue `a`.
             if let Some((last, ..)) = found.last().filter(|(last, ..)| *last != listed)
                 && (found.len() as u64 >= limit || bytes >= PAGE_BYTES)
             {

@@ -30,7 +30,7 @@ pub struct Allowed<'a> {
     is_public: bool,
 }
 
-/// The part of a message for which its user lacks the right.
+/// Which subject of a message the user has no right to use: the destination or the reply subject.
 #[derive(Clone, Copy, Debug)]
 pub enum Denied {
     Subject,
@@ -57,8 +57,8 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> Allowed<'a> {
-    /// Returns whether subscribers and streams may get the message. Any user may send to the API subjects of `JetStream`, but
-    /// without the right to publish there, the message must not reach subscribers.
+    /// Returns whether subscribers and streams may receive the message. Every user may send requests to the `JetStream`
+    /// API, but such a request is public only if the user has the right to publish to its subject.
     pub fn is_public(&self) -> bool {
         self.is_public
     }

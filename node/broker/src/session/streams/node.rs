@@ -53,7 +53,7 @@ impl NatsNode {
         self.broker.board.touch();
     }
 
-    /// Notes that the node is about to stop. It is not ready from now on.
+    /// Notes that the node is about to stop. From now on, it reports itself as not ready.
     pub fn begin_lame_duck(&self) {
         self.broker.board.is_lame_duck.store(true, Relaxed);
         self.show_address(None);
@@ -114,7 +114,8 @@ impl NatsNode {
     }
 
     /// Stores `message` in the stream that captures the subject `to`. The message is a reply, a delivery or a
-    /// republished message. The user's right to `to` was already checked by the session that chose this subject.
+    /// republished message. No rights are checked here, because the session that chose the subject has already checked
+    /// them.
     pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
         publisher.copy(to, message);
     }

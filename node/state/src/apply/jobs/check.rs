@@ -10,7 +10,8 @@ use crate::{
 };
 
 impl State {
-    /// Checks the cards of all queues. Skips a queue whose cards have not caught up with a deletion or a move yet.
+    /// Checks the cards of all queues. Skips a queue while its cards are still being updated after records were deleted
+    /// or its group was moved to another offset.
     pub(crate) fn check_cards(&self) -> Checked {
         for number in self.jobs.open_numbers() {
             let register = self.jobs.register(number);

@@ -1,4 +1,5 @@
-//! Updates the counts and durations for a job's name when an attempt starts or ends. See `jobs/figures.rs`.
+//! Updates the statistics that a queue keeps for each job name, whenever an attempt starts or ends. `jobs/figures.rs`
+//! stores these counts and durations.
 
 use wiber_protocol::job::{AttemptOutcome, Bucket, Durations};
 
@@ -47,8 +48,8 @@ impl State {
         }
     }
 
-    /// Records the end of an attempt. `run` is the result of [`Card::end_run`]. It can be `None` although `is_done` is
-    /// true, if the worker answered after the timeout.
+    /// Records the end of an attempt. `run` is the result of [`Card::end_run`]. If a worker acknowledges the job after
+    /// its timeout, `is_done` is true but `run` can be `None`.
     pub(super) fn count_end(
         &mut self,
         number: u64,

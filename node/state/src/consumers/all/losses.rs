@@ -30,9 +30,9 @@ const SETTLED_CONSUMERS: usize = 16;
 const SETTLED_ITEMS: usize = 1_024;
 
 impl Consumers {
-    /// Tells a topic's consumers that the records at `offsets` and below the topic's start are deleted. Returns the
-    /// last delivery of each message that a NATS consumer stops waiting for. If the budget `work` is too small, changes
-    /// no consumer and returns `None`.
+    /// Tells a topic's consumers that records were deleted: those at `offsets`, and all below the topic's first offset.
+    /// A NATS consumer then stops waiting for their acknowledgements, and the result lists the last delivery of each
+    /// such message. If the budget `work` is too small, changes no consumer and returns `None`.
     pub(crate) fn forget_lost(
         &mut self,
         name: &Arc<str>,
@@ -93,8 +93,8 @@ impl Consumers {
 
     /// Tells the groups of a topic which of their pending records below `end` are deleted.
     ///
-    /// `next` and `offset` are the group and the offset at which to start. If the budget `work` runs out, updates them
-    /// for the next call and returns false.
+    /// Starts at the group `next` and at `offset`. If the budget `work` runs out, saves the current position in these
+    /// two arguments for the next call, and returns false.
     pub(crate) fn lose_deleted_jobs(
         &mut self,
         name: &Arc<str>,
@@ -137,8 +137,8 @@ impl Consumers {
 
     /// Cancels the redriven jobs that a purge selects.
     ///
-    /// `next` and [`Purge::next`] are the consumer and the offset at which to start. If the budget `work` runs out,
-    /// updates them for the next call and returns false.
+    /// Starts at the consumer `next` and the offset [`Purge::next`]. If the budget `work` runs out, saves the current
+    /// position there for the next call, and returns false.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -192,8 +192,8 @@ impl Consumers {
     /// Makes the consumers of a stream stop waiting for deleted messages. After a purge, `purged` holds the purged
     /// subjects, and the consumers are also moved past the purged messages.
     ///
-    /// `next` and `offset` are the consumer and the offset at which to start. If the budget `work` runs out, updates
-    /// them for the next call and returns false.
+    /// Starts at the consumer `next` and at `offset`. If the budget `work` runs out, saves the current position in
+    /// these two arguments for the next call, and returns false.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,
@@ -256,7 +256,7 @@ impl Consumers {
         self.settle_if(name, topics, |seen, sums| seen != sums);
     }
 
-    /// Like [`Self::settle`], but skips the consumers that have already counted all records that the topic has lost.
+    /// Like [`Self::settle`], but updates only the consumers whose count of lost records is out of date.
     pub(crate) fn settle_losses(&mut self, name: &Arc<str>, topics: &Topics) {
         self.settle_if(name, topics, |seen, sums| seen.0 != sums.0);
     }
@@ -292,8 +292,8 @@ impl Consumers {
     }
 }
 
-/// Returns two lower bounds: for the offset of the stream's first message, and for the offset of the first message that
-/// matches `subjects`.
+/// Returns lower bounds for two offsets: that of the stream's first message, and that of its first message that matches
+/// `subjects`.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
     const MOST_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;

@@ -1,4 +1,4 @@
-//! Applies the requests of NATS consumers.
+//! Applies the committed requests that concern NATS consumers, such as deliveries and acknowledgements.
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -130,8 +130,7 @@ impl Consumers {
         self.edit(key, env, |consumer, context| consumer.restart(offset, context));
     }
 
-    /// Returns the NATS consumers that were unused for too long. The list stops at the number that one entry may
-    /// delete.
+    /// Returns the NATS consumers that were unused for too long, but no more of them than one log entry may delete.
     pub(crate) fn expired(&self, now: Now) -> Vec<Key> {
         let most = if Era::of(now.format).has_receipts() {
             now.format.expiries_per_entry()
@@ -146,7 +145,7 @@ impl Consumers {
         due.take(most).map(|(_, key)| key.clone()).collect()
     }
 
-    /// Returns whether another consumer of the stream may want one of the subjects of `filters`.
+    /// Returns whether `filters` may overlap with the filters of another NATS consumer of the same stream.
     pub(crate) fn share_subjects(&self, key: &Key, filters: &[Pattern]) -> bool {
         let own = PatternSet::of(filters);
         let others = self.filters[Kind::Nats as usize]

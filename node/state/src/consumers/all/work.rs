@@ -27,14 +27,14 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The dispatches of one entry visit about this many records. Each group costs a further [`GROUP_WORK`] visits. Groups that
-/// exceed the budget stay due, and the leader appends further entries for them.
+/// The budget for delivering jobs at the end of one entry, in visited records. Each group also costs [`GROUP_WORK`].
+/// Groups that do not fit into the budget stay due, and the leader appends further entries to serve them.
 const DISPATCH_WORK: u64 = 32_768;
 const GROUP_WORK: u64 = 8;
 
 impl Consumers {
-    /// Applies `action` to a group. Returns the outcome, and the job's offset if the action is an answer that ends a
-    /// job.
+    /// Applies `action` to a group. Returns `(outcome, offset)`. The offset is set if the action is a worker's answer
+    /// that ends a job, and identifies that job.
     pub(crate) fn change_work(
         &mut self,
         origin: Origin,
@@ -151,8 +151,8 @@ impl Consumers {
         })
     }
 
-    /// Returns the offsets of the earlier messages that an answer also acknowledges. Empty unless the acknowledgement
-    /// policy is `all`.
+    /// With the acknowledgement policy `all`, acknowledging a message also acknowledges all earlier ones. Returns the
+    /// offsets of those earlier messages, or nothing under any other policy.
     pub(crate) fn covered_by(&self, key: &Key, receipt: Receipt, verdict: &Verdict) -> Vec<u64> {
         let ends = matches!(verdict, Verdict::Ack | Verdict::Reject { .. });
         let consumer = self
@@ -164,8 +164,8 @@ impl Consumers {
             .collect()
     }
 
-    /// Handles an answer whose receipt has expired. The answer is refused, but can still show that its worker is alive or has
-    /// stopped a cancelled job.
+    /// Handles a worker's answer whose receipt has expired. The answer is refused, but it can still prove that the
+    /// worker is alive, or that the worker has stopped running a cancelled job.
     pub(crate) fn note_refused(
         &mut self,
         key: &Key,
@@ -190,8 +190,9 @@ impl Consumers {
         }
     }
 
-    /// Handles a request to extend a cancelled job. That job keeps its deadline, but the worker's later jobs get more
-    /// time, because they may be waiting behind it in the worker's buffer.
+    /// Handles a worker's request to extend the deadline of a cancelled job. That deadline does not change. But the
+    /// jobs that the worker received later get more time, because they may be waiting in its buffer behind the
+    /// cancelled job.
     fn extend_later_jobs(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self.get(key).filter(|group| group.era.spares_neighbours());
         if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
@@ -252,8 +253,8 @@ impl Consumers {
         (WorkOutcome::Done(timeout_ms), is_done)
     }
 
-    /// Records in the history of the job at offset `job` that it has published a record. `topic` and `offset` locate
-    /// that record.
+    /// Notes in a job's history that the job has published a record. `job` is the job's offset, and `topic` and
+    /// `offset` locate the published record.
     pub(crate) fn remember_result(
         &mut self,
         key: &Key,
@@ -283,8 +284,8 @@ impl Consumers {
         self.end_quiet(record, env.topics);
     }
 
-    /// Moves the cursor of each quiet ledger to `record`, if the record matches the consumer's filter. A ledger is
-    /// *quiet* while it waits for a matching record. Call this before the record is stored.
+    /// Wakes the *quiet* ledgers, which wait for a record that matches their consumer's filter. If `record` matches,
+    /// the ledger's cursor moves to it. Call this before the record is stored.
     fn end_quiet(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {

@@ -22,8 +22,9 @@ pub(crate) struct Marks {
     ranges: BTreeMap<u64, u64>,
     /// The number of marked letters. Deleted letters still count, and inherited letters do not.
     count: u64,
-    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may have settled
-    /// them, so they are redriven or dropped only if a request names them. It is 0 before log format 4.
+    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may already
+    /// have redriven or dropped them, so a request affects them only if it names them explicitly. The offset is 0
+    /// before log format 4.
     inherited: u64,
 }
 
@@ -100,7 +101,8 @@ impl Marks {
         own(0, dead.high_watermark) - marked.sum::<u64>()
     }
 
-    /// Returns the first offset at or after `offset` in the topic `dead` that is neither inherited nor marked.
+    /// Returns the offset of the next dead letter that is neither inherited nor marked. Searches the topic `dead` from
+    /// `offset` on.
     pub(crate) fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         if self.scope != dead.created_index {
             return offset;

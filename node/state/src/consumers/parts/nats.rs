@@ -24,8 +24,8 @@ pub struct NatsState {
 }
 
 impl NatsState {
-    /// Returns the messages that are neither pending nor acknowledged. The consumer has given them up, or they need no
-    /// acknowledgement and their node has yet to send them.
+    /// Returns the offsets of the messages that are neither pending nor acknowledged. There are two cases: the consumer
+    /// has given up on the message, or the message needs no acknowledgement but has not been sent yet.
     pub(crate) fn kept(&self) -> &BTreeSet<u64> {
         &self.kept
     }

@@ -13,7 +13,7 @@ pub struct Progress {
     pub ack_floor: (u64, u64),
     /// The number of deliveries that were not a message's first attempt.
     pub redeliveries: u64,
-    /// The number of messages whose last attempt was not acknowledged.
+    /// The number of messages that have used up all their attempts without an acknowledgement.
     pub exhausted: u64,
 }
 

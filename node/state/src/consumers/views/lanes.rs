@@ -60,8 +60,8 @@ impl Consumer {
         self.backlog.list_lanes(source, standing, after, limit)
     }
 
-    /// Returns the recent attempts in lanes, oldest first. Omits an attempt that no longer runs but has no recorded
-    /// end.
+    /// Returns the recent attempts of jobs that belong to a lane, oldest first. Omits an attempt if it is no longer
+    /// running and its end was not recorded.
     pub fn lane_runs(&self) -> Vec<LaneRun> {
         let is_held = |delivery| self.holders.iter().any(|(_, of)| of.held.contains_key(&delivery));
         self.observers.meter.runs(|delivery| {

@@ -18,8 +18,8 @@ use crate::{
 /// How long an expensive count of the remaining messages is cached.
 const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Builds the offers for `grants` that are planned but not committed. `remaining` is the number of messages after the
-/// last grant.
+/// Pairs each planned, uncommitted grant with its record, as an offer to the waiting pulls. `remaining` is the number
+/// of messages after the last grant.
 pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<Offer<'a>> {
     let offer = |(at, grant): (usize, &Grant)| {
         Some(Offer {
@@ -33,7 +33,8 @@ pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64
 }
 
 impl NatsConsumer {
-    /// Sends the messages of a local consumer and counts the deliveries, unless the consumer has changed since the plan.
+    /// Sends the messages of a consumer that is not replicated, and counts the deliveries. Does nothing if the consumer
+    /// was changed after `round` was planned.
     pub(super) fn send_local(&self, round: &Round, mut offers: Vec<Offer<'_>>) {
         let mut own = self.own.lock();
         let Some(consumer) = own
@@ -73,8 +74,8 @@ impl Driver<'_> {
         else {
             return Ok(());
         };
-        // The first `added` pulls arrived before the request, which this node has now applied. So the node's state
-        // includes every commit that preceded those pulls.
+        // This node has just applied its own delivery request, so its state includes every earlier commit. It is
+        // therefore up to date for the first `added` pulls, which arrived before that request was sent.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.prepare(&delivery, new, &mut records).await {
@@ -118,8 +119,9 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Loads the delivery's records that `records` lacks. Returns how many messages remain after the delivery. `new` is
-    /// the number of first attempts in the delivery.
+    /// Reads the delivery's records from the log into `records`, unless they are already there. Returns the number of
+    /// messages that are still undelivered afterwards. `new` is how many of the delivery's messages are delivered for
+    /// the first time.
     async fn prepare(
         &mut self,
         delivery: &Delivery,
@@ -146,8 +148,8 @@ impl Driver<'_> {
             newest_below,
             ..Selector::of(&served.key.topic, &definition.filters)
         };
-        // Use the cached count only while at least one message is known to remain. The count must be exact at 0, which
-        // clients treat as the end of the stream.
+        // Use the cached count only while at least one message is known to remain. Clients treat 0 as the end of the
+        // stream, so the count must be 0 exactly when no message remains.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

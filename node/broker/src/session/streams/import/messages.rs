@@ -17,10 +17,10 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
 
-/// A gap of up to this many sequences is filled with placeholder records. A longer gap is skipped in a new log entry,
-/// which costs about as much as this many records.
+/// When imported messages skip up to this many sequence numbers, placeholder records fill the gap. Jumping over a
+/// longer gap takes a new log entry, which costs about as much as this many placeholders.
 const MAX_FILLED_GAP: u64 = 256;
-/// One record deletes at most this many messages.
+/// The maximum number of messages that a single deletion record lists.
 const DELETED_AT_ONCE: usize = 4_096;
 
 /// The records of the next commit.

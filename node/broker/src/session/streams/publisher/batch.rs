@@ -59,7 +59,8 @@ pub struct Batch {
     pub(super) audited: Vec<(usize, Entry)>,
 }
 
-/// A batch that waits for its result. If it is dropped, records that are still in a queue are not stored.
+/// A submitted batch that waits for its result. Dropping it cancels the records that are still waiting to be passed on
+/// to the log.
 pub struct Submitted {
     batch: Batch,
     pending: Pending,
@@ -81,7 +82,8 @@ impl Batch {
         self.replies.is_empty() && requests.all(|(.., request)| matches!(request, Request::Acknowledge(_)))
     }
 
-    /// Returns whether the batch may change the messages of a stream, or those with one `subject`.
+    /// Returns whether the batch may change any message of `stream`. If `subject` is given, only messages with that
+    /// subject count.
     pub fn concerns(&self, stream: &str, subject: Option<&str>) -> bool {
         let mut records = self.records.iter().filter(|record| *record.topic == *stream);
         records.any(|record| {
@@ -116,8 +118,8 @@ impl Submitted {
         for (at, entry) in batch.audited.drain(..) {
             entry.end(audit::of_record(&result, at));
         }
-        // Send no answer, so that the client times out and retries with the same id. An error would wrongly tell it that
-        // nothing was stored.
+        // If it is unknown whether the batch was committed, send no answer. The client then times out and retries with
+        // the same id. An error would tell it that nothing was stored, which may be false.
         if result == PublishResult::Unknown {
             return;
         }

@@ -12,7 +12,8 @@ use wiber_protocol::settings::LanePolicy;
 use super::{ahead::Ahead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
-/// The length of one round on the virtual clock. This number is divisible by every weight from 1 to 16.
+/// The length of one round on the virtual clock that orders the lanes' turns. A lane gets `weight` turns per round, so
+/// this number is chosen to be divisible by every weight from 1 to 16.
 pub(super) const ROUND: u64 = 720_720;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub(super) struct Lane {
     /// Whether the search for jobs has stopped because the maximum number of lanes is reached. Set only on the overflow
     /// lane (`REST_LANE`).
     pub has_rest: bool,
-    /// The offset of the next job of each key that was locked and is free again. Some offsets may be outdated.
+    /// For each key that has been unlocked, the offset of its next job. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
     pub window: Window,
     /// When the lane's deferral ends. `opens_ms` is when its rate allows the next job. `Lanes::release` resets each
@@ -50,8 +51,8 @@ pub(super) struct Lane {
     pub running: u32,
     pub held: u32,
     pub retrying: u32,
-    /// The number of sleeping jobs. They are not part of `retrying`, so they never stop the lane by the limit of
-    /// retries.
+    /// The number of sleeping jobs. They are not counted in `retrying`, so they do not count towards the lane's limit
+    /// on retrying jobs.
     pub sleeping: u32,
     pub spot: Spot,
     pub ahead: Ahead,

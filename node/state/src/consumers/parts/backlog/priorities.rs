@@ -18,13 +18,13 @@ impl Backlog {
         self.lanes.as_ref().is_some_and(|lanes| lanes.has_priorities)
     }
 
-    /// Turns priorities on. Call it before the search passes the first record that has a priority.
+    /// Turns priorities on. Call it before the backlog's scan of the topic passes the first record that has a priority.
     pub(crate) fn begin_priorities(&mut self, pending: &PendingJobs, source: Source<'_>) {
         self.set_up_lanes(false, pending, source);
         self.lanes_mut().has_priorities = true;
     }
 
-    /// Returns the priorities in use, highest first. That is only 0 until priorities are turned on.
+    /// Returns the priorities in use, highest first. Until priorities are turned on, the list is `[0]`.
     pub(super) fn priorities(&self) -> &'static [i8] {
         if self.has_priorities() { &PRIORITIES } else { &[0] }
     }
@@ -81,8 +81,8 @@ impl Backlog {
         (source.topic).count_of(subset, self.has_priorities().then_some(priority), offsets)
     }
 
-    /// Adds all new records to the only lane of a queue without a filter. The topic's index supplies the counts, so no
-    /// record is visited.
+    /// Adds all new records to the backlog, for a queue that has a single lane and no filter. The topic's index
+    /// supplies the count for each priority, so no record is visited.
     pub(super) fn sort_by_counting(&mut self, source: Source<'_>) {
         let (all, end) = (Subset::Lane(0, ""), source.topic.high_watermark + 1);
         for priority in PRIORITIES {

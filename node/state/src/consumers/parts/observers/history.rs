@@ -21,13 +21,13 @@ use crate::{
 };
 
 /// Each consumer may store an equal share of [`ALL_STEPS`], clamped to `FEWEST_STEPS..=MOST_STEPS`. The limit applies
-/// separately to healthy and to failed messages.
+/// separately to its two lists of steps, `plain` and `failed`.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
 const ALL_STEPS: usize = 32_768;
 const MAX_ERROR_BYTES: usize = 200;
 
-/// See [`LifeStep`].
+/// One event in a job's history, such as a delivery or a timeout. [`LifeStep`] explains the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     log_index: u64,
@@ -86,7 +86,8 @@ impl History {
         48 * self.len() + self.error_bytes
     }
 
-    /// Drops the oldest steps beyond this consumer's share. `consumers` is the number of consumers in the cluster.
+    /// Drops the oldest steps if this consumer has more than its share of `ALL_STEPS`. `consumers` is the number of
+    /// consumers in the cluster.
     pub(crate) fn trim(&mut self, consumers: usize) {
         let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
         for steps in [&mut self.plain, &mut self.failed] {
@@ -135,7 +136,8 @@ impl History {
             .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
     }
 
-    /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.
+    /// Returns the steps whose log index is at least `first_index`. Earlier steps may belong to a deleted topic of the
+    /// same name.
     fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
         self.failed
             .iter()
@@ -143,7 +145,7 @@ impl History {
             .filter(move |step| step.log_index >= first_index)
     }
 
-    /// Adds a step of the job at `offset`, which may no longer be pending.
+    /// Adds a step to the history of the job at `offset`. The job does not have to be pending any more.
     pub(crate) fn add(
         &mut self,
         kind: Kind,
@@ -179,8 +181,8 @@ impl History {
         })
     }
 
-    /// Attaches the worker's `error` to the newest failed step, if the entry `log_index` added that step for the job at
-    /// `offset`. A long error is truncated: `keeps_end` keeps its end instead of its start.
+    /// Attaches the worker's `error` to the nack or rejection that the entry `log_index` has just recorded for the job
+    /// at `offset`. A long error is truncated: its start is kept, or its end if `keeps_end` is true.
     pub(crate) fn add_error(&mut self, offset: u64, error: &str, log_index: u64, keeps_end: bool) {
         let is_it = |step: &&mut Step| {
             (step.offset, step.log_index) == (offset, log_index)
@@ -221,8 +223,8 @@ impl History {
         deleted
     }
 
-    /// Returns the offset of the job that published the record at `offset` of `topic`. `created_index` is the log index
-    /// at which `topic` was created. Earlier steps are ignored.
+    /// Returns the offset of the job that published the record at `offset` of `topic`. Ignores the steps before
+    /// `created_index`, the log index at which `topic` was created.
     pub(crate) fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         let mut results = self
             .since(created_index)

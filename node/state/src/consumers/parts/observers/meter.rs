@@ -1,6 +1,7 @@
 //! Counts and times the attempts of a consumer, so that a node can report the consumer's progress.
 //!
-//! No decision of `apply` depends on this, and it is not saved: each node knows the entries that it has applied since its start.
+//! These measurements are not saved, and no decision of `apply` depends on them. They cover only the entries that this
+//! node has applied since it started.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -27,7 +28,8 @@ pub struct Attempts {
     /// The number of attempts that ended with the job going to sleep.
     pub slept: u64,
     pub failed: u64,
-    /// The number of failed first attempts. `timed_out` counts all attempts that failed by a timeout.
+    /// The number of first attempts that failed. The next field, `timed_out`, counts the timeouts of first and later
+    /// attempts.
     pub first_failed: u64,
     pub timed_out: u64,
     /// The number of attempts whose duration was measured. `timed_ms` is their total duration.
@@ -50,7 +52,7 @@ struct Readings {
     newest_start: Option<(u64, u64)>,
     /// The attempts being timed, each as `(offset, delivery number, start time in milliseconds)`.
     timed: [Option<(u64, u64, u64)>; TIMED],
-    /// The recent attempts in lanes, sorted by delivery number.
+    /// The recent attempts of jobs that belong to a lane, sorted by delivery number.
     runs: VecDeque<Run>,
 }
 
@@ -138,10 +140,12 @@ impl Meter {
         }
     }
 
-    /// Drops the oldest `runs` beyond this consumer's share, and stops timing jobs that are no longer pending.
+    /// Drops the oldest `runs` if this consumer has more than its share of `ALL_RUNS`, or more than `MOST_RUNS`. Also
+    /// stops timing jobs that are no longer pending.
     /// `consumers` is the number of consumers in the cluster.
     pub(crate) fn trim(&mut self, pending: &Paged<u64, Pending>, consumers: usize) {
-        /// Finding the ended attempts needs lookups, so it is done only once in this many deliveries.
+        /// The number of deliveries between two checks for timed jobs that are no longer pending. The check is rare,
+        /// because it costs a lookup for each timed job.
         const CHECK_EVERY: u64 = 64;
         let Some(of) = &mut self.0 else { return };
         let surplus = of
@@ -165,8 +169,8 @@ impl Meter {
         self.0.as_deref().map(|of| (of.attempts, of.newest_start))
     }
 
-    /// Returns the recent attempts in lanes, oldest first. An attempt without a recorded end is included only if
-    /// `is_running` is true for its delivery number.
+    /// Returns the recent attempts of jobs that belong to a lane, oldest first. An attempt without a recorded end is
+    /// included only if `is_running` is true for its delivery number.
     pub(crate) fn runs(&self, is_running: impl Fn(u64) -> bool) -> Vec<LaneRun> {
         let runs = self.0.iter().flat_map(|of| &of.runs);
         runs.filter(|run| run.end.is_some() || is_running(run.delivery))
