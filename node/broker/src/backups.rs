@@ -1,4 +1,4 @@
-//! What a node knows of the backups: how old they are, and which log entries they still need.
+//! Tracks how old the backups are, and which log entries they still need.
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use wiber_storage::Log;
 
 use crate::platform::runtime;
 
-/// A continuous backup that has said nothing for this long no longer keeps log entries from being deleted.
+/// How long the node keeps log entries for a continuous backup after that backup's last report.
 pub(crate) const FOLLOWER_PATIENCE: Duration = Duration::from_secs(30);
 /// The minimum time between two saves of a continuous backup's progress.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
-/// After a continuous backup reports that it is restorable, contrary reports are ignored for this long. They may come
-/// from a second backup process. Each process reports every second.
+/// After a continuous backup reports "restorable", reports of "not restorable" are ignored for this long, because they
+/// may come from a second backup process. Each process reports every second.
 const REPORT_LIFE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -95,8 +95,8 @@ impl Backups {
         began.elapsed() < FOLLOWER_PATIENCE && self.follower.lock().is_some_and(needs)
     }
 
-    /// Loads the times from the file at `path`, and then saves their changes. So a restarted node still reports that backups
-    /// have stopped. Runs forever.
+    /// Persists the times of the last backups: loads them from the file at `path`, and saves them when they change.
+    /// This lets a node warn about stopped backups even after a restart. Runs forever.
     pub(crate) async fn keep(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
         let (reading, from) = (files.clone(), path.clone());
         let read = runtime::blocking(move || -> io::Result<Times> {

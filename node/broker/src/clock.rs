@@ -24,7 +24,8 @@ pub use self::{
     lamport::Lamport,
 };
 
-/// How often [`Clock::now`] tries to read both clocks at the same moment.
+/// The maximum number of attempts that [`Clock::now`] makes to read the wall clock and the monotonic clock at the same
+/// moment.
 const READINGS: usize = 5;
 /// [`Clock::now`] tries again if reading both clocks took longer than this.
 const CLOSE_NS: i64 = US;

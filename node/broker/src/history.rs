@@ -70,7 +70,7 @@ pub(crate) struct Histories {
 /// the operator.
 pub(crate) struct Conclusion {
     pub(crate) standing: Standing,
-    /// What differs, what only this node has, and what to do.
+    /// The message for the operator. It says how the logs differ, which data only this node has, and what to do.
     pub(crate) text: String,
 }
 
@@ -174,8 +174,8 @@ impl Histories {
         runtime::blocking(move || deleted.keep(&log, last)).await?
     }
 
-    /// Returns the newest entry that is committed on any member, as far as this node knows, and that member. Members with
-    /// another history do not count.
+    /// Returns `(log id, member)`: the newest entry that any member is known to have committed, and that member's id.
+    /// Ignores members whose history differs from this node's.
     pub(crate) fn known_committed(&self) -> Option<(LogId, RaftId)> {
         if mutant::is_broken(Mutant::HistoriesNotCompared) {
             return None;
@@ -220,8 +220,8 @@ impl PeerCheck for Histories {
     /// Returns the reason to exchange no Raft messages with `peer`, if any.
     ///
     /// A node that was outvoted in a conflict between logs refuses all peers. Any other node refuses only the peers
-    /// whose logs differ from its own. So each side keeps working while the conflict is undecided. Members whose logs
-    /// contradict neither side then decide the conflict.
+    /// whose logs differ from its own. So each side keeps working while the conflict is undecided. The conflict is then
+    /// decided by the members whose logs contradict neither side.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()
@@ -237,8 +237,8 @@ impl PeerCheck for Histories {
     }
 
     /// Returns an error text if this node lacks a committed entry or may have lost one. The node must not lead then,
-    /// because it would overwrite the entry on other nodes. Unless the cluster has lost data, Raft's election rules
-    /// already prevent this.
+    /// because it would overwrite the entry on other nodes. This check matters only after data loss; normally, Raft's
+    /// election rules keep such a node from being elected.
     fn missing(&self) -> Option<String> {
         if self.log.tail_in_doubt().is_some() {
             return Some("this node may have lost the last entries of its log".to_owned());

@@ -1,8 +1,9 @@
 //! The delivery engine: the replicated state of consumer groups and NATS consumers.
 //!
-//! Both are a [`Consumer`]. Applying the log chooses its jobs, counts their attempts and keeps their deadlines, so every node
-//! knows every delivery. A NATS consumer delivers when a node asks for messages. A group also has members, and gives them jobs
-//! at the end of each entry that concerns it. So a publish and an acknowledgement share their commit with the next delivery.
+//! The type [`Consumer`] represents both kinds. Applying the log chooses a consumer's jobs, counts their attempts and
+//! keeps their deadlines, so every node knows every delivery. A NATS consumer delivers when a node asks for messages. A
+//! group also has members, and gives them jobs at the end of each entry that concerns it. So a publish and an
+//! acknowledgement share their commit with the next delivery.
 //!
 //! Each layer uses only those below it:
 //!

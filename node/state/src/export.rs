@@ -30,8 +30,8 @@ use crate::{
 /// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
 pub struct Export {
     state: State,
-    /// `(name in the backup, new name)` of each topic. The user requested the first `asked` topics. The rest are their
-    /// topics of dead letters and results, which need not exist.
+    /// `(name in the backup, new name)` of each topic. The topics that the user requested come first, and `asked` is
+    /// their number. Their dead-letter and result topics follow, even if those do not exist in the backup.
     names: Vec<(Arc<str>, Arc<str>)>,
     asked: usize,
     were_paused: BTreeSet<Key>,
@@ -48,7 +48,7 @@ pub enum ExportError {
     NameUsedTwice(Arc<str>),
 }
 
-/// What a restore brings back of one topic.
+/// A summary of the data that a restore recovers for one topic.
 pub struct Exported<'a> {
     pub name: &'a str,
     pub records: u64,
@@ -65,8 +65,8 @@ pub struct Exported<'a> {
 /// jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Relatives {
-    /// The number of jobs in the left-out queue whose parent is restored. After the restore, the parent sees an open
-    /// child as lost, and an ended child as having no result.
+    /// The numbers of open and of ended jobs in the left-out queue that have a restored parent. After the restore, the
+    /// parent treats an open child as lost, and an ended child as having no result.
     pub open_children: u64,
     pub ended_children: u64,
     /// The number of restored open jobs whose parent is in the left-out queue. These jobs will run without a parent.
@@ -74,8 +74,8 @@ pub struct Relatives {
 }
 
 impl State {
-    /// Applies an entry to a state outside a node. Discards the queued writes of index files, because no task would do
-    /// them.
+    /// Applies an entry to a state that is not part of a running node. Discards the queued writes of index files,
+    /// because there is no index writer to perform them.
     pub fn replay(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> crate::Applied {
         let applied = self.apply(log_id, entry_bytes, change);
         while let Some(job) = self.index.jobs().1.cloned() {
@@ -97,8 +97,8 @@ impl State {
     }
 
     /// Schedules the immediate deletion of done records whose `keep_done` has expired. Normally, deletion waits for the
-    /// next full second. With that wait, it would depend on the target cluster's clock whether these records are
-    /// restored.
+    /// next full second. The export skips that wait, so that the set of restored records does not depend on the target
+    /// cluster's clock.
     fn review_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
             self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
@@ -223,7 +223,7 @@ impl Export {
         self.state.consumers.of_topic(Key::group(topic.clone(), ""))
     }
 
-    /// Returns the new names of the queues, by the numbers of their registers.
+    /// Returns a map from each queue's register number to the queue's new name.
     fn queues(&self) -> BTreeMap<u64, Arc<str>> {
         let existing = self
             .names

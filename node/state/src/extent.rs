@@ -18,13 +18,13 @@ pub struct SegmentMeta {
     pub last: LogId,
     /// The total size of the encoded entries.
     pub bytes: u64,
-    /// The weight of all records in the entries, see [`super::Survey`].
+    /// The total *weight* of the records in the entries: each record's body size plus a constant overhead, in bytes.
     pub weight: u64,
     /// The replicated clock after the last entry, in milliseconds.
     pub clock_ms: u64,
 }
 
-/// A topic's rows in the table `runs` of a sealed segment.
+/// The range of rows that belong to one topic in a sealed segment's `runs` table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunRange {
     pub first: u32,

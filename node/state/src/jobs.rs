@@ -3,8 +3,8 @@
 //!
 //! The delivery engine knows a job only by its offset, and forgets the job when it ends. But users look jobs up by id,
 //! even long after the end. So each job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its
-//! end. The large texts stay in the log. The data is the job's message, and results and errors are *notes* in a hidden
-//! topic. So cleaning, backups and erasing handle them like any other records.
+//! end. Large texts stay in the log: a job's input is its message, and its results and errors are *notes* in a hidden
+//! topic. So cleaning, backups and erasing handle these texts like any other records.
 //!
 //! This module only stores and finds the cards. `apply/jobs.rs` has the rules for changing them, and `read/jobs.rs` the
 //! queries.
@@ -72,12 +72,12 @@ pub struct Jobs {
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
     pub(crate) figures: Figures,
-    /// Jobs that ended before this time of the replicated clock are removed early. The time advances when a disk is
-    /// nearly full.
+    /// A cutoff on the replicated clock: jobs that ended before it are removed before their retention time is over. The
+    /// cutoff is moved forward when a disk is nearly full.
     pub(crate) hurry_ms: u64,
     /// The offsets of the notes that no card needs any more. The current entry deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
-    /// The next page to erase in the current entry, see [`crate::State::begin`].
+    /// The page of cards at which the current entry's erasure continues. See [`crate::State::begin`].
     pub(crate) erasing: Option<PageKey>,
     pub news: JobNews,
 }
@@ -227,8 +227,8 @@ impl Jobs {
     /// Removes a card, and releases its notes, joins and labels.
     pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // An open job's card is removed only when its queue is deleted. Count the job as cancelled in its parent's
-            // join.
+            // If the job is still open, its queue is being deleted: nothing else removes the card of an open job.
+            // Report the job to its parent's join as cancelled.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -258,7 +258,8 @@ impl Jobs {
         }
     }
 
-    /// Updates the joins after a job has ended or was reopened. This covers the parent's join and the job's own joins.
+    /// Updates the joins after the job on `card` has ended or was reopened: the join in which its parent waits for it,
+    /// and the joins in which it waits for its own children.
     pub(crate) fn tell_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
             self.joins.note_end(link, card.state());

@@ -3,8 +3,8 @@
 //!
 //! The records stay in the log. The state has only an index of them (`index.rs`).
 //!
-//! [`State`] is made of parts. A part owns its fields, and its methods take what they need of other parts as parameters.
-//! Only four modules see the whole: `apply.rs` changes it, `read.rs` answers questions that span several parts,
+//! [`State`] is made of parts. Each part owns its fields, and gets any data from other parts as method parameters. Only
+//! four modules access the whole state: `apply.rs` changes it, `read.rs` answers questions that span several parts,
 //! `saving.rs` saves and restores it, and `export.rs` takes topics out of it.
 
 mod ages;
@@ -273,9 +273,9 @@ impl State {
             self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // For each topic with newly deleted records, schedule a *review*, which later updates the topic's
-            // consumers. Checkpoints save scheduled reviews but not the list of losses, so only the review survives a
-            // restart.
+            // Schedule a *review* of each topic with newly deleted records; the review later updates the topic's
+            // consumers. A scheduled review is saved in checkpoints and survives a restart, whereas the list of deleted
+            // records does not.
             for (name, offsets) in self.topics.take_losses() {
                 self.follow_deleted_jobs(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -318,20 +318,21 @@ impl State {
         self.schedules.check()?;
         self.sweeps.check()?;
         self.check_restores()?;
-        // Compare the chunks with the cut only once the entry that decided the cut is applied. A state loaded from a
-        // snapshot has `cut` set earlier than that.
+        // Check the chunks against `cut` only after the log entry that ordered the cut has been applied. A state loaded
+        // from a snapshot already has `cut` set before it applies that entry.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
     }
 
-    /// In a debug build, panics if [`Self::check`] fails. `turn` counts the entries: the larger the state, the more
-    /// turns are skipped, so that the average cost per entry stays constant. A state above `MAX_BYTES` is never
-    /// checked.
+    /// In a debug build, panics if [`Self::check`] fails. `turn` is a counter of entries. The check runs only for every
+    /// nth entry, where n grows with the state's size, so the average cost per entry stays constant. A state larger
+    /// than `MAX_BYTES` is never checked.
     fn debug_check(&self, turn: u64) {
         const BYTES_PER_TURN: u64 = 1 << 10;
         const MAX_BYTES: u64 = 64 << 10;
-        // Skip the check while a mutant is on, because the simulation's oracles must find that bug.
+        // Skip this check while a mutant is enabled. The mutant exists to test the simulation's oracles, so this check
+        // must not catch the bug first.
         if cfg!(debug_assertions) && !mutant::is_any_broken() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
             if bytes <= MAX_BYTES

@@ -55,8 +55,9 @@ impl Format {
         }
     }
 
-    /// Returns how many bytes of an entry count for the cluster's `retention`. From format 2 on, that is `of_topics`,
-    /// the bytes of topics without settings. In format 1, the whole entry counts.
+    /// Returns how many bytes of an entry count towards the cluster-wide `retention` limit. In log format 1, the whole
+    /// entry counts. From format 2 on, only `of_topics` counts: the bytes that belong to topics without settings of
+    /// their own.
     pub(crate) fn retained_bytes(self, entry_bytes: u64, of_topics: u64) -> u64 {
         if self.at_least(2) { of_topics } else { entry_bytes }
     }

@@ -11,8 +11,8 @@ use wiber_state::Signal;
 pub(crate) type OlderIds = BTreeMap<(String, u64), ReadIds>;
 
 pub(crate) struct ReadIds {
-    /// The hash of each id, and the serial of its job.
+    /// `(hash of the job's id, serial)` for each job.
     pub serials: BTreeSet<(Signal, u64)>,
-    /// The jobs below this offset are not read yet.
+    /// The ids of the jobs below this offset have not been read from the log yet.
     pub unread_below: u64,
 }

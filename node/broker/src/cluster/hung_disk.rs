@@ -104,7 +104,7 @@ fn report(replica: &Replica, hangs: bool) {
     replica.out_of_service.send_modify(|out| out.disk_hangs = reason);
 }
 
-/// Keeps the engine silent while the disk hangs. Never returns.
+/// While the disk hangs, hands leadership over and then holds back the Raft engine's messages. Never returns.
 pub(crate) async fn give_way(replica: Arc<Replica>, names: Arc<Names>) {
     let mut service = replica.out_of_service.subscribe();
     while service.wait_for(|out| out.disk_hangs.is_some()).await.is_ok() {

@@ -3,9 +3,10 @@
 //! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node extends
 //! them for as long as the worker's connection is open.
 //!
-//! A frozen process keeps its connection, too. Therefore a job that has not reached its worker in time (`contact.rs`) is
-//! given back without losing an attempt, as soon as the group has another worker. The member then gets no further jobs until
-//! its worker runs again. If the member has no job left, its membership ends, and the worker joins again.
+//! But the connection of a frozen process also stays open. So the node checks whether each job reaches its worker in
+//! time (`contact.rs`). If not, the job returns to the group as soon as the group has another worker, and no attempt is
+//! counted. The member then gets no further jobs until its worker runs again. If the member has no job left, its
+//! membership ends, and the worker joins again.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,8 @@ use wiber_state::{Consumer, Grant, Holder, Key, State};
 use super::{contact::Contact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
-/// Number of checks per acknowledgement timeout. A job is extended at every second check, so a quick job costs no log entry.
+/// The number of checks per acknowledgement timeout. A job's deadline is extended only at every second check, so a job
+/// that finishes quickly needs no log entry for an extension.
 const LOOKS_PER_TIMEOUT: u32 = 6;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// A job counts as late if it has not reached its worker within the group's acknowledgement timeout. For this check,
@@ -28,7 +30,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const SHORTEST_PATIENCE: Duration = Duration::from_secs(2);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The task that keeps extending the jobs of the member `token`, for at most `longest` per job.
+/// The task that keeps extending the deadlines of the jobs held by the member `token`. It stops extending a job after
+/// the duration `longest`.
 pub(super) struct Holding {
     pub replica: Arc<Replica>,
     pub key: Key,
@@ -107,7 +110,8 @@ impl Holding {
         actions
     }
 
-    /// Gives back the jobs that have not reached the worker, and drains the member until the worker runs again.
+    /// Returns to the group the jobs that have not reached the worker. Also drains the member (stops new deliveries to
+    /// it) until the worker responds again.
     fn follow_worker(
         &self,
         group: &Consumer,
@@ -149,8 +153,8 @@ impl Holding {
             .drained
             .take_if(|(since, _)| can_resume && self.contact.has_spoken_since(*since))
         {
-            // The worker runs again, so queue a `Join`. That request can be lost, so keep `seen.drained` set to retry
-            // it until the state shows that the member has rejoined.
+            // The worker responds again, so rejoin the group with a `Join`. The request can be lost. `seen.drained`
+            // therefore stays set, which repeats the request until the state shows that the member has rejoined.
             Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
                 seen.drained = Some((since, joiner.clone()));
                 vec![WorkAction::Join(joiner)]

@@ -30,7 +30,7 @@ pub struct Job {
     pub ack_timeout_ms: u64,
     /// The group's backoff after this attempt.
     pub backoff_ms: Option<u64>,
-    /// Whether a failure makes the job dead.
+    /// Whether this is the last attempt, so that the job is dead if the attempt fails.
     pub is_last: bool,
     pub has_steps: bool,
 }
@@ -100,8 +100,8 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // If the job has ended meanwhile, the group no longer knows whether the job has steps. Set `has_steps`
-                // in that case, so that the worker asks for the steps and is refused.
+                // If the job has ended meanwhile, the group no longer knows whether the job has steps. Assume that it
+                // has: the worker then asks for the steps, and that request is refused because the job has ended.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)

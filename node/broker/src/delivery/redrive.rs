@@ -9,7 +9,7 @@ use wiber_state::{Committed, Filter, Key, Query, Start};
 use super::letter::original_offset;
 use crate::{read::fetch::FetchError, replica::Replica};
 
-/// One step reads at most this many dead letters, and about this many bytes.
+/// One step of a redrive reads at most `STEP_LETTERS` dead letters, and stops after about `STEP_BYTES` bytes.
 pub(crate) const STEP_LETTERS: usize = 1_024;
 const STEP_BYTES: usize = 4 << 20;
 
@@ -17,8 +17,8 @@ const STEP_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy)]
 pub(crate) struct Found {
     pub letter: Letter,
-    /// Whether the original's topic has restarted at offset 1 since the letter was written. The letter's `offset` then
-    /// no longer refers to the original.
+    /// Whether the topic of the original record has restarted at offset 1 since the dead letter was written. If so, the
+    /// letter's `offset` no longer identifies the original record.
     pub is_outdated: bool,
 }
 

@@ -7,12 +7,13 @@ use wiber_protocol::{
 };
 use wiber_storage::Mark;
 
-/// The value of [`Mark::from`] in a mark without a hash. This is needed for a deleted entry, of which the node may know
-/// nothing but the term.
+/// The sentinel in [`Mark::from`] for a mark that has no hash. A mark of a deleted entry can lack the hash, because the
+/// node may remember only that entry's term.
 pub(crate) const NO_HASH: u64 = u64::MAX;
 
-/// Returns whether two marks agree, or `None` if they cannot be compared. If both hashes start at the same entry, the
-/// result covers the logs up to the mark. Otherwise it covers only the marked entry.
+/// Compares this node's mark with a peer's. Returns `None` if they cannot be compared. If both log hashes start at the
+/// same entry, true means that the logs agree up to the mark. Otherwise, true means only that the marked entry is the
+/// same.
 pub(crate) fn is_same(own: &Mark, theirs: &LogMark) -> Option<bool> {
     if (own.index, own.term) != (theirs.log_id.index, theirs.log_id.term) {
         return (own.index == theirs.log_id.index).then_some(false);
@@ -45,9 +46,9 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
     }
 }
 
-/// Returns `last` and the indexes 1, 2, 4, 8 and so on before it. Two logs are compared at these indexes if their
-/// hashes start at different entries. One index would not be enough: an entry without records can be identical in two
-/// logs that have diverged.
+/// Returns the log indexes `last`, `last - 1`, `last - 2`, `last - 4` and so on. Two logs are compared at these indexes
+/// when their hashes cannot be compared, because the hashes start at different entries. One index would not be enough:
+/// an entry without records can be identical in two logs that have diverged.
 pub(crate) fn samples(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances

@@ -38,7 +38,8 @@ const MAGIC: &[u8; 8] = b"WIBERPRT";
 /// The version of the format. Segments of another version are rebuilt from the log.
 const VERSION: u32 = 3;
 const VERSION_PACKED: u32 = 4;
-/// The version of the first release, which is still read. It has a list of topics in place of the delta.
+/// The file version that Wiber's first release wrote. Such files can still be read. They have a list of topics instead
+/// of the delta section.
 const VERSION_WITH_TOPICS: u32 = 2;
 const HEADER_BYTES: usize = 128;
 
@@ -163,8 +164,8 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
 }
 
 impl Header {
-    /// Returns the segment's metadata and its changes to `saved`. In a file of the first release, part of the metadata
-    /// is computed from the list of topics.
+    /// Reads the segment's metadata, and the changes that the segment makes to the state `saved`. For a file written by
+    /// Wiber's first release, part of the metadata is computed from the file's list of topics.
     pub(super) fn changes(
         &self,
         file: &dyn DiskFile,

@@ -1,4 +1,5 @@
-//! The errors of `JetStream`. Clients compare their numbers, and some of their texts, with those of `nats-server`.
+//! The errors of `JetStream`. Their codes, and some of their texts, must match those of `nats-server`, because clients
+//! test for them.
 
 use std::borrow::Cow;
 
@@ -70,7 +71,7 @@ impl ApiError {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
 
-    /// Returns the outcomes of a submission, or why it has none.
+    /// Returns the outcome of each record if the submission was committed. Otherwise returns an error with the reason.
     pub(crate) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),

@@ -15,7 +15,7 @@ pub(crate) struct Routes {
     /// The value of [`Streams::streams_revision`] when the routes were built.
     pub revision: u64,
     by_subject: PatternMap<Option<Arc<Target>>>,
-    /// Each stream with its revision.
+    /// Maps each stream's name to `(revision of the stream, target)`.
     by_name: BTreeMap<Arc<str>, (u64, Arc<Target>)>,
 }
 

@@ -3,8 +3,8 @@
 //! Every event has a Lamport time. The send and the receive of one RPC message have the same RPC id.
 //!
 //! Under load, only some RPCs are traced. The sender of a request decides ([`Trace::sample_rpc`]) and tells the
-//! receiver in the frame. So the trace contains either all events of an RPC or none. Omitted events are counted.
-//! A few publishes a second are traced in every step on every node ([`followed`]).
+//! receiver in the frame. So the trace contains either all events of an RPC or none. Omitted events are counted. A few
+//! publishes per second are traced completely, through every step on every node ([`followed`]).
 //!
 //! A new subscriber first gets the newest past events. A subscriber that reads too slowly loses the oldest events and
 //! is told how many.
@@ -37,7 +37,8 @@ use crate::clock::{ClusterClock, Lamport};
 /// behind loses the oldest events.
 pub const RING_EVENTS: usize = 4_096;
 
-/// Maximum number of role events that are kept after they have left the ring. The oldest one is dropped first.
+/// The maximum number of Raft role changes that are kept after newer events have pushed them out of the ring buffer.
+/// The oldest one is dropped first.
 const EARLIER_ROLES: usize = 32;
 
 /// The trace of one node. Clones are handles to the same trace.
@@ -49,7 +50,7 @@ struct Inner {
     epoch_us: i64,
     clock: Arc<ClusterClock>,
     lamport: Arc<Lamport>,
-    /// The number of recorded and omitted events.
+    /// The total number of events so far, whether they were recorded or omitted.
     seq: AtomicU64,
     next_rpc_id: AtomicU64,
     rpcs_left_out: AtomicU64,

@@ -50,8 +50,8 @@ fn record(origin: &Location<'_>, pause: Duration) {
     }
 }
 
-/// Lets other tasks run if the current task has run for longer than `TURN`. Every loop whose length a user chooses
-/// calls this, because awaiting something that is ready does not give up the thread.
+/// Lets other tasks run if the current task has run for longer than `TURN`. Call this in every loop whose number of
+/// iterations depends on user input: awaiting a future that is already ready does not yield the thread.
 pub async fn share_thread() {
     if BEGAN.get().is_some_and(|began| began.elapsed() > TURN) {
         yield_thread().await;
@@ -60,9 +60,9 @@ pub async fn share_thread() {
 
 /// Lets other tasks run, also those that wait for a socket or a timer.
 ///
-/// After `yield_now`, Tokio polls the sockets before it wakes the task. But any other wake-up ends `yield_now` early, and a
-/// task that runs several futures gets such wake-ups, for example the task that applies entries. So this function spawns a
-/// task that only yields, and waits for it.
+/// A plain `yield_now` is not enough. It normally lets Tokio poll the sockets, but returns early if something else
+/// wakes the task. That happens to tasks that run several futures, such as the task that applies entries. So this
+/// function spawns a separate task that only yields, and waits for that task to finish.
 pub(crate) async fn yield_thread() {
     if BEGAN.get().is_some() {
         // The spawned task fails only when the runtime shuts down.

@@ -26,7 +26,8 @@ pub(super) fn appended(trace: &Trace, entries: &[LogEntry]) {
 fn is_followed(entry: &LogEntry) -> bool {
     match &entry.payload {
         Payload::Normal(proposal) => proposal.trace.1,
-        // Always trace these entries. The replay of an election ends with the first entry of the new term.
+        // Always trace blank and membership entries. Replaying an election from the trace needs the first entry of the
+        // new term, which marks the election's end.
         Payload::Blank | Payload::Membership(_) => true,
     }
 }

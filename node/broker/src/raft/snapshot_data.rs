@@ -1,8 +1,8 @@
 //! The contents of a snapshot, which may be hundreds of megabytes.
 //!
-//! The engine asks for the snapshot at its start, at each cut, and before each attempt to reach a lagging follower. It
-//! applies no entry while it waits. So the engine gets only a reference to the file, which is read when a follower is
-//! connected.
+//! The Raft engine asks for the snapshot often: on startup, at each cut, and before each attempt to reach a lagging
+//! follower. It applies no entry while it waits. So the engine gets only a reference to the file, and the file is read
+//! only once a follower is connected.
 
 use std::{io, sync::Arc};
 

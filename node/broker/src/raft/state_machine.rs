@@ -91,7 +91,8 @@ impl StateMachine {
 
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
-        // Raise the log's version here too. An older release may have appended the entry without doing so.
+        // Raise the log's version when applying an entry, not only when appending it: an older release may have
+        // appended this entry without raising the version.
         raise_version_for(self.index.log(), entry);
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid)?;

@@ -53,7 +53,7 @@ pub enum FetchError {
     /// Lamport times, and only the records after `start` can still be read.
     #[error("these records are deleted; {start} to {end} can be read")]
     OutOfRange { start: u64, end: u64 },
-    /// See [`State::is_complete`].
+    /// The node does not have all of its records yet. See [`State::is_complete`].
     #[error("this node is still receiving older records from the leader; try again or use another node")]
     Incomplete,
     #[error(transparent)]
@@ -223,14 +223,15 @@ impl Replica {
         self.unless_cut(first_index, read).await
     }
 
-    /// Passes on the result `read`, but turns two errors into `Ok(None)`: a cut has deleted the entry `first_index`, or
-    /// the read hit damage that is now repaired. After `None`, the caller must look up its records again.
+    /// Returns `read` with its value wrapped in `Some`. Returns `Ok(None)` instead of an error in two cases: a cut has
+    /// deleted the entry `first_index`, or the read hit damage that is now repaired. After `None`, the caller must look
+    /// up its records again.
     async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // Wait for the state to show the cut, because installing a snapshot replaces the files before the
-                // state.
+                // A cut may have deleted the file. Installing a snapshot replaces the files first and the state
+                // afterwards, so wait briefly to see whether the state confirms the cut.
                 let is_cut = self
                     .await_state(|state| state.index.first_index() > first_index)
                     .await;

@@ -44,7 +44,7 @@ impl Replica {
         answered.unwrap_or_else(|_| Err(ReadIndexError::Failed(missing.to_owned())))
     }
 
-    /// Returns the id of the newest committed entry, at the time of the call or later.
+    /// Returns the id of a committed entry that is at least as new as every entry committed before this call.
     pub async fn read_index(&self) -> Result<LogId, ReadIndexError> {
         match self.leader() {
             Leader::Own { .. } => self.own_read_index().await,
@@ -73,8 +73,8 @@ impl Replica {
     }
 
     /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members. If no
-    /// majority answers in time, falls back to the newest commit that another member reports. Returns `None` if no
-    /// member reports a commit that this node has yet to apply.
+    /// majority answers in time, falls back to the newest commit that another member reports. That fallback returns
+    /// `None` if this node has already applied every reported commit.
     pub(crate) async fn start_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {
@@ -109,7 +109,8 @@ impl Replica {
         newest.filter(|at| at.index > self.applied_index())
     }
 
-    /// Asks the leader for the read index, or all other members if the leader is unknown. Also returns who has answered.
+    /// Asks the leader for the read index, or all other members if the leader is unknown. Returns
+    /// `(read index, id of the member that answered, that member)`.
     pub(crate) async fn find_read_index(&self) -> Option<(LogId, RaftId, Member)> {
         let asked = match self.leader() {
             Leader::Other { id, member, .. } => vec![(id, member)],

@@ -1,5 +1,5 @@
-//! Warns about the setting `network` in `cluster.yaml`, which selects the timeouts. There are two causes: the disk or
-//! other nodes are too slow for these timeouts, or other nodes have a different setting.
+//! Warns if the setting `network` in `cluster.yaml`, which selects the timeouts, does not fit. Either the disk or the
+//! other nodes are too slow for those timeouts, or other nodes have a different setting.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum number of flushes for judging whether the disk is slow.
 const MIN_FLUSHES: u64 = 8;
 
-/// Something that does not fit this node's timings.
+/// A warning that a measured duration is too long for this node's configured timings.
 pub struct Misfit {
     /// The text of the warning. It contains no numbers, so that it stays the same while the measurements change.
     pub warning: String,
@@ -69,7 +69,8 @@ fn other_words(replica: &Replica) -> Option<Misfit> {
     })
 }
 
-/// Returns everything that does not fit this node's timings: slow flushes, slow voters, and nodes with another `network`.
+/// Returns a warning for each problem with this node's timeouts: its flushes are too slow, a voter answers too slowly,
+/// or other nodes have a different `network` setting.
 pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
     let timings = replica.timings;
     let mut found: Vec<Misfit> = other_words(replica).into_iter().collect();

@@ -13,7 +13,7 @@ use wiber_state::mutant::{self, Mutant};
 use super::{AccessError, Session};
 use crate::{broker::Route, rights::TopicRight, write::PublishResult};
 
-/// Why a revocation is not confirmed. Repeating it does no harm.
+/// The reason why a revocation could not be confirmed. It is safe to retry the revocation.
 #[derive(Debug, thiserror::Error)]
 pub enum RevokeError {
     #[error(transparent)]
@@ -49,8 +49,8 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        // A revocation must not trigger a switch of the log format, so skip it if the format is too old. Check again
-        // after a strong read, because this node may not have applied a switch yet.
+        // Skip the revocation if the log format is too old for it, because a revocation must not trigger a format
+        // switch. This node may not have applied a recent switch yet, so check again after a strong read.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {
             replica.await_read_index().await.map_err(AccessError::from)?;

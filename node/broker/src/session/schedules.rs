@@ -1,7 +1,7 @@
 //! Declares, lists, steers and deletes schedules. This file has the steps that the requests share.
 //!
-//! A schedule goes on publishing after its user has gone. So a declaration needs the right to manage the topic, besides the
-//! right to publish the message.
+//! A schedule keeps publishing after the user who declared it is gone. Declaring one therefore requires the right to
+//! manage the topic, in addition to the right to publish the message.
 
 mod declaring;
 mod error;

@@ -102,7 +102,7 @@ impl Session {
 }
 
 impl Streams {
-    /// Returns whether this view is current enough for a request that arrived at this time.
+    /// Returns whether this view includes everything that was committed before a request's `arrival` time.
     pub fn is_current_at(&self, arrival: Instant) -> bool {
         self.as_of > arrival
     }

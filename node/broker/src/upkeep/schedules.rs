@@ -37,12 +37,12 @@ const BYTES_AT_ONCE: usize = 256 << 10;
 /// If the clock jumps back by more than this, the jump counts as a correction and schedules are planned anew, as in
 /// Debian's cron. After a smaller jump, cron schedules wait, so that no run happens twice.
 const CORRECTION_MS: i64 = 3 * 3_600_000;
-/// A schedule is never planned anew if the clock jumps back by less than this. The clocks of two synchronised nodes
-/// stay within this margin.
+/// The smallest backward jump of the clock that can make the leader recompute a schedule's next run. Smaller jumps are
+/// ignored, because the clocks of two synchronised nodes may differ by that much.
 const SMALLEST_STEP_MS: i64 = 1_000;
 /// A schedule whose run is this late counts as failing.
 const OVERDUE_MS: i64 = 60_000;
-/// The same cause of a delay is logged at most this often.
+/// The minimum time between two warnings that runs are delayed for the same reason.
 const WARNING_PERIOD: Duration = Duration::from_mins(10);
 /// How often the leader checks the planned runs against its own time zone database. It also checks when its term
 /// begins.
@@ -88,9 +88,9 @@ fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
     }
 }
 
-/// Returns whether cluster time has jumped back so far that the schedule must be planned anew. A cron schedule waits
-/// out a jump of up to `CORRECTION_MS`, so that no run repeats. An interval schedule has no fixed times to repeat, so
-/// it waits out only about one interval.
+/// Returns whether cluster time has jumped back so far that the schedule's next run must be recomputed. A cron schedule
+/// ignores a jump of up to `CORRECTION_MS`, because recomputing could repeat a run. An interval schedule is not tied to
+/// times of day, so it ignores only a jump of up to about one interval.
 fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
         Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
@@ -250,7 +250,8 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
             tracing::warn!(target: "publish", "a run of the schedule {name} is refused: {cause} (topic {})", before.schedule.topic);
         }
     }
-    // A busy topic is being deleted. Pause, because the deletion removes its schedules within a few entries.
+    // `TopicBusy` means that a schedule's topic is being deleted. Wait one period instead of retrying at once: the
+    // deletion removes the topic's schedules within a few entries.
     let is_busy = outcomes.contains(&PublishOutcome::TopicBusy);
     failure.map_or(Ok(if is_busy { PERIOD } else { Duration::ZERO }), Err)
 }
@@ -350,8 +351,8 @@ impl Replica {
         }
     }
 
-    /// Returns the number of schedules whose last run was refused or whose next one is overdue, and a warning about them. Only
-    /// the leader reports them, because a node that is behind sees every run as overdue.
+    /// Returns `(number of failing schedules, warning text)`. A schedule is failing if its last run was refused or its
+    /// next run is overdue. Only the leader reports this, because a lagging node would see every run as overdue.
     pub(crate) fn failing_schedules(&self) -> Option<(u64, String)> {
         matches!(self.leader(), Leader::Own { .. }).then_some(())?;
         let (now_ms, state) = (

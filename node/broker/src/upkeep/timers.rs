@@ -37,10 +37,12 @@ use crate::{
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The bounds of the interval between ticks. Within them, the interval is 1% of the time until the next timer.
+/// The minimum and maximum interval between ticks. The interval is 1% of the time until the next timer is due, clamped
+/// to these bounds.
 const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
-/// Maximum number of delayed records in one log entry, counted separately for the replicated clock and cluster time.
+/// The maximum number of due delayed records in one log entry. The limit applies once to records timed by the
+/// replicated clock, and once to records timed by cluster time.
 const RELEASES: usize = 256;
 /// About the size of a delayed record without its body.
 const RELEASE_BYTES: u64 = 256;
@@ -127,7 +129,8 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     if copies.is_empty() && !needs_tick {
         return Ok(false);
     }
-    // Read both clocks again at the same moment, because any gap between the readings would count as downtime.
+    // Read cluster time and the replicated clock again, together. Downtime is computed from their difference, so a gap
+    // between the two readings would count as downtime.
     let (moment, clock_ms) = (stamper.moment(), replica.leader_clock.now_ms(term));
     let records: Vec<_> = copies
         .into_iter()
@@ -170,12 +173,13 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
     Ok(records)
 }
 
-/// Returns whether any queue has open jobs. The reserve has space for working these off on a full disk.
+/// Returns whether any queue has open jobs. Workers can process such jobs even on a full disk, by using the reserve.
 fn has_jobs(state: &State) -> bool {
     state.topics.totals().open_jobs > 0 && !mutant::is_broken(Mutant::FullDiskStopsClock)
 }
 
-/// Returns whether queues have open jobs, and the reserve has room to work on them. Ticks then continue on a full disk.
+/// Returns whether any queue has open jobs and the disk reserve has enough space to process jobs. If so, the leader
+/// keeps writing ticks even on a full disk.
 fn works_off_queues(replica: &Replica) -> bool {
     replica.disk_space.budget(Purpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
 }
@@ -206,13 +210,14 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         Some((Due::ClockMs(ms), ..)) => Some(ms),
         _ => None,
     };
-    // Also tick while a retry is scheduled, because a restarted node knows only the time that is in the log.
+    // Also write ticks (entries that advance the replicated clock) while a retry is scheduled. A restarted node resumes
+    // from the last time in the log, so without ticks it would forget how long the retry has waited.
     let of_groups = [
         state.consumers.wake_ms(),
         state.consumers.retry_ms(state.clock_ms),
     ];
-    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only the workers of queues can
-    // still answer their jobs then.
+    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. While the disk is full, answers are
+    // accepted only for the jobs of queues, and not for the records of other groups.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -269,9 +274,9 @@ pub(crate) fn due_records(
     let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Records due by the replicated clock and records due by cluster time each get half of `BATCH_BYTES`. The last
-    // record of each half may exceed that share. If the first half takes a very large message, the second half gets
-    // nothing.
+    // Split `BATCH_BYTES` evenly between two lists: the records due by the replicated clock, and those due by cluster
+    // time. The last record taken from a list may exceed that list's share. If the first list contributes a very large
+    // message, nothing is taken from the second.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {
@@ -298,8 +303,8 @@ impl Replica {
             let mut record = DelayedRecord::default();
             (record.id, record.bytes) = (id.to_owned(), waiting.bytes);
             record.due_ms = match waiting.due {
-                // The successor of a unique job has no due time and can start at any moment, so report the current
-                // time.
+                // This job waits for an earlier job with the same unique name. It has no due time and can start at any
+                // moment, so report the current time.
                 Due::NEVER => now_ms,
                 Due::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
                 Due::ClusterUs(us) => us / 1_000,

@@ -1,18 +1,19 @@
 //! Spends the log's reserved space on entries that can free a full disk: changes that delete records, consuming a work
 //! queue, and cleaning.
 //!
-//! A log has no gaps, so a full follower must store all earlier records before it gets such an entry. It can afford these
-//! records only if no new records follow. So a leader whose commits stall asks the followers for their free space. If no
-//! majority has space, the leader refuses new records and tells the followers, which then accept all its entries. A single
-//! full follower gets the same permission if that lets it catch up.
+//! A log has no gaps, so a follower with a full disk must store all earlier records before it can receive an entry that
+//! frees space. Its reserve is enough for those records only if the leader stops accepting new ones. So a leader whose
+//! commits stall asks the followers for their free space. If no majority has space, the leader refuses new records and
+//! permits the followers to spend their reserves on its remaining entries. A single follower with a full disk gets the
+//! same permission if that lets it catch up.
 //!
-//! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no
-//! fixed reserve lasts for every work queue. Each node reserves extra space for every message that waits in a work
-//! queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
+//! Consuming a message can take more space than the message frees, and space is freed only in whole segments. So no
+//! reserve of a fixed size is enough for every work queue. Each node reserves extra space for every message that waits
+//! in a work queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 //!
-//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes may not use the
+//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes must not use the
 //! space for cleaning, and their entries hold no live data. When a worker's write is refused, the queues are called
-//! "starved", and cleaning frees the dead entries at any cost.
+//! "starved", and cleaning then deletes those entries, even if it expects to free little space.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -30,18 +31,19 @@ use crate::timings::Timings;
 /// How often the leader checks whether commits stall. During a stall or with full disks, it also polls the followers
 /// this often.
 pub(crate) const PERIOD: Duration = Duration::from_millis(250);
-/// The value that stands for the spare bytes of a disk that is not full.
+/// The sentinel that is reported as the number of spare bytes when a disk is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
-/// The approximate number of bytes that a record takes in the log beyond its [`wiber_protocol::record::Record::size_bytes`].
+/// The log's approximate overhead per record, in addition to [`wiber_protocol::record::Record::size_bytes`].
 pub(crate) const RECORD_BYTES: u64 = 48;
-/// Queues count as starved for this long after a worker's write was refused. Workers retry sooner, so the queues stay
-/// starved as long as the refusals continue.
+/// How long queues count as *starved* of disk space after a worker's write was refused. Workers retry within this time,
+/// so the state lasts as long as the refusals continue.
 const STARVED_TIME: Duration = Duration::from_secs(10);
-/// How long a disk counts as recently full. While its queues are worked off, a disk alternates between full and not full.
+/// How long a disk counts as recently full. While workers drain the queues, a disk alternates between full and not
+/// full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
-/// A use of the reserved space. The variants go from least to most urgent, and each must leave space for the later
-/// ones. [`super::purpose`] has the purpose of each record.
+/// The purpose for which a write uses the reserved disk space. The variants go from least to most urgent. A write must
+/// leave space for all more urgent purposes. [`super::purpose`] determines the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     /// Storing a job's large result. A job can end without its result, so this write must leave enough space to end all
@@ -51,13 +53,13 @@ pub(crate) enum Purpose {
     Storing,
     /// Queue operations that bring no job closer to its end, such as a nack or a retry.
     Retrying,
-    /// Everything that it takes to deliver the jobs of a queue and to end them.
+    /// The writes that are needed to deliver the jobs of a queue and to end them.
     Consuming,
     Expiry,
     Copies,
     TopicChange,
-    /// Entries that a follower accepts with the leader's permission to spend the reserve. These entries must still
-    /// leave space for elections and cuts.
+    /// Entries that a follower receives from the leader, when the leader has permitted it to use the reserve. The
+    /// follower must still leave space for elections and cuts.
     Replication,
 }
 
@@ -77,12 +79,12 @@ impl Purpose {
     }
 }
 
-/// The space for new log entries.
+/// Tracks how much disk space is left for new log entries, on this node and on the other members.
 pub(crate) struct DiskSpace {
     pub(crate) log: Log,
     /// The index of the newest flushed entry.
     pub(crate) flushed: watch::Receiver<Option<u64>>,
-    /// The space that the log reserves for consuming the work queues.
+    /// The disk space that the log reserves so that workers can still finish queued jobs on a full disk.
     pub(crate) extra_bytes: AtomicU64,
     /// The bytes of the log's reserve that are set aside for the next cut's snapshot. The index also reserves space for
     /// a snapshot, but on a full disk that space lasts for only one cut.
@@ -92,9 +94,10 @@ pub(crate) struct DiskSpace {
     pub(crate) growth_bytes: AtomicU64,
     /// The free space plus the space of the log, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
-    /// The number of spare bytes that each node of some majority still has. Only meaningful while this node leads.
+    /// The spare disk space of a majority: more than half of the nodes each have at least this many bytes. Only
+    /// meaningful while this node leads.
     of_majority: Mutex<u64>,
-    /// While this node leads, the last answers of the other members.
+    /// The latest disk report of each other member. Only meaningful while this node leads.
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
     /// `(first index, size)` of the newest log file at the time of this node's last attempt to start a new file.
     pub(crate) sealed_at: Mutex<(u64, u64)>,
@@ -104,9 +107,9 @@ pub(crate) struct DiskSpace {
     spent_bytes: AtomicU64,
     /// When a worker's write was last refused because the reserve had no room.
     starved_at: Mutex<Option<Instant>>,
-    /// When this node last knew of full disks.
+    /// The last time at which this node or its followers had a full disk.
     full_at: Mutex<Option<Instant>>,
-    /// Whether cleaning has found no room for a step although the queues were starved.
+    /// True if the queues were starved, and cleaning could not help because the disk had no space for even one step.
     pub(crate) cannot_clean: AtomicBool,
 }
 
@@ -139,15 +142,15 @@ impl DiskSpace {
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
-        // Keep room for a whole step of cleaning. A cut in the middle of a log file frees no disk space, so the next
-        // step must still fit.
+        // Keep enough space for one whole step of cleaning. A step whose cut falls in the middle of a log file frees no
+        // disk space, and there must still be space for the step after it.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             Purpose::LargeResult => step_bytes + extra_bytes,
-            // If a step of cleaning no longer fits anyway, let `Consuming` use that step's room. Finishing jobs is then
-            // the only way to make progress.
+            // `Consuming` normally leaves enough space for one step of cleaning. If such a step no longer fits anyway,
+            // `Consuming` may use that space, because finishing jobs is then the only way to make progress.
             Purpose::Consuming if lacks_step => 0,
             Purpose::Storing | Purpose::Retrying | Purpose::Consuming => step_bytes,
             Purpose::Copies if self.budget(Purpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
@@ -156,8 +159,8 @@ impl DiskSpace {
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
     }
 
-    /// Returns whether `bytes` may be appended for `purpose`. If a queue's work does not fit, marks the queues as
-    /// starved.
+    /// Returns whether `bytes` may be appended for `purpose`. If not, and the write is for processing a queue's jobs,
+    /// marks the queues as starved.
     pub(crate) fn admits(&self, purpose: Purpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
         if !fits && purpose <= Purpose::Consuming {
@@ -190,8 +193,9 @@ impl DiskSpace {
         self.spent_bytes.load(Relaxed)
     }
 
-    /// Stores the `spare_bytes` that a majority has reported, minus what this leader has spent since it asked.
-    /// `spent_before` is the value of [`Self::spent_bytes`] at the time of asking.
+    /// Stores how much disk space a majority of the nodes has left: the reported `spare_bytes`, minus the bytes that
+    /// this leader has written since it requested the reports. `spent_before` is the value of [`Self::spent_bytes`] at
+    /// the time of that request.
     pub(crate) fn note_majority(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
@@ -200,7 +204,7 @@ impl DiskSpace {
         };
     }
 
-    /// Notes that this node's disk is full, or those of its followers.
+    /// Records the current time as the last time at which this node or its followers had a full disk.
     pub(crate) fn note_full(&self) {
         *self.full_at.lock() = Some(Instant::now());
     }
@@ -209,19 +213,19 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower is willing to spend its reserve on replacing its log with a snapshot from
-    /// `leader`. After the replacement, the follower lacks its records for a while. A small log is not worth that, so
-    /// the result is then false.
+    /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved space.
+    /// The follower then lacks its records for a while, so it refuses if the log is too small to free much space.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
 
-    /// Returns the size of the smallest step of cleaning, in bytes. A log file is never ended early below this size.
+    /// Returns the size of the smallest step of cleaning, in bytes. A log file that is smaller than this is never
+    /// sealed early.
     pub(crate) fn smallest_step(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
 
-    /// Returns the fewest bytes that are worth cleaning on a full disk.
+    /// Returns the minimum number of bytes that cleaning must free to be worthwhile on a full disk.
     pub(crate) fn least_gain(&self) -> u64 {
         self.smallest_step() / 4
     }
@@ -253,7 +257,8 @@ impl DiskSpace {
         }
     }
 
-    /// Returns whether `leader` accepts records for which this follower has no space.
+    /// Returns whether this follower's disk is full while `leader` still accepts new records, so that the follower
+    /// falls behind.
     pub(crate) fn is_left_behind_by(&self, leader: RaftId) -> bool {
         !self.log.has_disk_space() && !self.is_refusing(leader)
     }

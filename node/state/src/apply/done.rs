@@ -23,8 +23,8 @@ use crate::{
     topic::Work,
 };
 
-/// The description that identifies a queue's dead-letter topic. A record there counts as ended only after a redrive or
-/// a drop.
+/// The topic description by which a queue's dead-letter topic is recognized. In such a topic, a record counts as ended
+/// only after it was redriven or dropped.
 const LETTERS: &str = "keeps dead letters until they are redriven or dropped";
 /// Maximum number of records that one change of a topic deletes.
 const STEP: usize = 64;
@@ -113,8 +113,8 @@ impl State {
         }
     }
 
-    /// Configures the dead-letter topic `dead` with `retention: done` and the `keep_done` of `queue`, unless a user has
-    /// configured it. Returns whether the topic got these settings for the first time.
+    /// Gives the dead-letter topic `dead` the setting `retention: done`, and the same `keep_done` as `queue`. Does
+    /// nothing if a user has configured `dead`. Returns whether `dead` got these settings for the first time.
     pub(super) fn keep_letters(&mut self, queue: &str, dead: &Arc<str>) -> bool {
         let Some(queue) = self.topics.get(queue).filter(|queue| queue.deletes_done()) else {
             return false;
@@ -134,7 +134,8 @@ impl State {
         is_new
     }
 
-    /// Deletes the records that consumers have ended in the current entry, or marks them for later deletion.
+    /// Deletes the records that consumers finished processing during the current log entry, or marks those records for
+    /// later deletion.
     pub(crate) fn retire_ended(&mut self) {
         self.follow_jobs();
         let mut work = Work(4 * work_per_entry().0);
@@ -155,7 +156,8 @@ impl State {
         }
     }
 
-    /// Makes the topic check all ended records again, because a consumer was deleted or now selects different records.
+    /// Makes the topic check again which of its records are done and can be deleted. This is needed after a consumer
+    /// was deleted or has changed which records it selects.
     fn reconsider(&mut self, name: &Arc<str>) {
         if self.topics.get(name).is_some_and(Topic::deletes_done) {
             self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
@@ -168,8 +170,8 @@ impl State {
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
     }
 
-    /// Returns whether `keep_done` has passed for an ended record. For a job with a card, that period starts at the
-    /// job's end.
+    /// Returns whether an ended record has been kept for the topic's `keep_done` period. For a job with a card, that
+    /// period starts when the job ended.
     fn is_old(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
         topic.is_old(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
     }
@@ -192,8 +194,8 @@ impl State {
         }
     }
 
-    /// Call this before deleting a record. If its job ended less than `keep_done` ago, notes the early deletion for
-    /// `wiber queues`.
+    /// Records that a job's record is deleted early, meaning less than `keep_done` after the job ended. `wiber queues`
+    /// reports early deletions. Call this before deleting the record.
     fn note_if_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics
@@ -207,8 +209,9 @@ impl State {
         }
     }
 
-    /// Deletes the records at `offsets` that are ended, old enough and needed by no consumer. `by` is the consumer that
-    /// has just stopped needing them. If `ends` is true, all these records count as ended from now on.
+    /// Deletes each record in `offsets` that has ended, is old enough, and is no longer needed by any consumer. `by` is
+    /// the consumer that has just stopped needing the records. If `ends` is true, all of the records are treated as
+    /// ended.
     fn retire(
         &mut self,
         name: &Arc<str>,
@@ -248,8 +251,9 @@ impl State {
         });
     }
 
-    /// Returns whether `incoming` more records bring the cluster to 90% of its limit of tracked records. Done records are
-    /// then deleted early, to leave room for new records with keys.
+    /// Returns whether adding `incoming` records would bring the cluster to 90% of its limit of tracked records (those
+    /// with their own row in a topic's table). If so, done records are deleted early, to leave room for new records
+    /// with keys.
     pub(crate) fn is_short_of_keys(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
@@ -297,9 +301,10 @@ impl State {
         }
     }
 
-    /// Finds the records that had already ended when their topic got `retention: done`, starting at the offset `next`.
-    /// For a dead-letter topic, `owner` is its consumer, and the redriven or dropped letters count as ended. Returns
-    /// false if the budget `work` runs out.
+    /// Scans a topic that has just been set to `retention: done`, and finds the records that ended before that change.
+    /// The scan continues at the offset `next`. For a dead-letter topic, `owner` is the consumer that produced the
+    /// letters, and a letter counts as ended if it was redriven or dropped. Returns false if the budget `work` runs
+    /// out.
     pub(super) fn find_ended(
         &mut self,
         name: &Arc<str>,

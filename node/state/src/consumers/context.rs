@@ -47,13 +47,14 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Returns the size of the record at `offset`, or else of its dead letter at `copy`. `None` if neither is stored.
+    /// Returns the size of the record at `offset`. If that record is deleted, returns the size of its dead letter,
+    /// whose offset is `copy`. Returns `None` if neither is stored.
     pub(crate) fn size_of(self, offset: u64, copy: Option<u64>) -> Option<u64> {
         self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
     }
 
     /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
-    /// letter, if it had one. That letter must be deleted too.
+    /// letter, if it had one. Call this only if that letter is already deleted as well.
     pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
         let state = match copy {
             Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),

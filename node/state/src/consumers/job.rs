@@ -26,13 +26,15 @@ pub enum Failure {
     MemberLeft,
     Rejected,
     Deferred,
-    /// The job has gone to sleep. It is `Woken` from the end of its sleep until its next delivery.
+    /// `Sleeping` means that the job has gone to sleep. When the sleep ends, the value is `Woken` until the job's next
+    /// delivery.
     Sleeping,
     Woken,
 }
 
 impl Failure {
-    /// Returns the value of the header `dead-reason`. `failure` is `None` if the job's last worker lost its node.
+    /// Returns the value of the header `dead-reason`. `failure` is `None` if the node to which the job's last worker
+    /// was connected was lost.
     pub fn reason(failure: Option<Self>) -> &'static str {
         match failure {
             Some(Self::Timeout) => "ack_timeout",
@@ -71,17 +73,19 @@ pub(crate) enum Steps {
     #[default]
     None,
     Stored,
-    /// The job has steps and was due, but no worker that supports steps had room. It now waits in a separate schedule.
+    /// The job has steps and became due, but no worker that supports steps could take it. It now waits in a separate
+    /// list of due jobs.
     SetAside,
 }
 
 /// Where a pending record is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The job waits for its `due_ms`. This includes the running messages of a NATS consumer, which has no holders.
+    /// The job waits until its `due_ms`. A NATS consumer has no holders, so its delivered but unacknowledged messages
+    /// are also in this state.
     #[default]
     Waiting,
-    /// A holder has the job, and stores the job's deadline.
+    /// The job is delivered to a holder. The job's deadline is stored with that holder.
     Held,
     /// The job waits for the lock of its key, behind another pending job.
     Queued,

@@ -51,14 +51,15 @@ struct Entry {
 }
 
 impl Forgotten {
-    /// Returns true if the message may already be stored, because its id may have been forgotten.
+    /// Returns whether the id of `producer`'s message `number` may have been forgotten. If so, the message could be a
+    /// duplicate that can no longer be detected.
     pub(crate) fn covers(&self, producer: Producer, number: u64) -> bool {
         self.producers
             .get(&producer)
             .is_some_and(|entry| number <= entry.number)
     }
 
-    /// Call this when the id of the producer's message `number` is forgotten.
+    /// Records that the id of `producer`'s message `number` has been forgotten.
     pub(crate) fn put(&mut self, producer: Producer, number: u64) {
         let known = self.producers.get_mut(&producer);
         if let Some(entry) = known {

@@ -16,7 +16,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// Maximum number of ids of all streams. Beyond it, the oldest id is forgotten.
+/// The maximum number of long ids, summed over all streams. Beyond this limit, the oldest id is forgotten.
 const MAX_IDS: usize = 2_000_000;
 
 /// The replicated clock when a message was stored, and the hash of its id.

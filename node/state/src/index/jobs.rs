@@ -36,8 +36,9 @@ impl Job {
         }
     }
 
-    /// Returns the log entry that must be on disk before the job begins. Otherwise, a power failure could leave entries
-    /// in the index that the log has lost, or lose the copies of deleted records.
+    /// Returns the index of the log entry that must be on disk before this index job begins. Otherwise, after a power
+    /// failure, the index could refer to entries that the log has lost. A cut could also have deleted records whose
+    /// copies never reached the disk.
     pub fn needed_entry(&self) -> Option<u64> {
         match self {
             Self::Cut {
@@ -81,7 +82,7 @@ impl Index {
         saves.flat_map(Job::segments)
     }
 
-    /// Queues a job again that a restart may have interrupted. The job runs before all others.
+    /// Puts `job` at the front of the queue. Used for a job that a restart may have interrupted.
     pub fn resume(&mut self, job: Job) {
         self.jobs.push_front(job);
     }

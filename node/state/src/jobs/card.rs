@@ -1,5 +1,5 @@
-//! The card of one job: its id, attempts, steps and end. The queue's group, not the card, knows whether an open job
-//! waits, runs or retries. A *register* holds the cards of one queue.
+//! The card of one job: its id, attempts, steps and end. A card does not say whether an open job is waiting, running or
+//! retrying; only the queue's group knows that. A *register* holds the cards of one queue.
 
 use wiber_protocol::{
     codec::Compact,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::delayed::Due;
 
-/// An ended job's id, state and result stay at least this long.
+/// The minimum time for which the id, state and result of an ended job are kept.
 const SHORTEST_KEEP_MS: u64 = 60_000;
 
 /// The position of a card within its queue. A delayed job has no offset yet, so it gets a `Delayed` number. Its card
@@ -105,7 +105,7 @@ pub enum StoredResult {
     NoRoom,
 }
 
-/// A job's claim to a unique name. The claim ends with the job, so a name cannot stay locked by mistake.
+/// A job's claim to a unique name. The claim is released when the job ends, so a name cannot stay locked by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     /// The digest of the name.
@@ -173,7 +173,7 @@ impl Slot {
 }
 
 impl Card {
-    /// A card keeps the first attempt, and the last ten.
+    /// The maximum number of attempts that a card records: the first one and the last ten.
     pub(crate) const KEPT_RUNS: usize = 11;
 
     /// Returns a card for a job that was stored before its queue had a register. The job's id and headers are unknown.
@@ -195,9 +195,9 @@ impl Card {
         self.end.as_ref().map(|end| end.state)
     }
 
-    /// Returns when the job ended, by the replicated clock, or `None` if its card must not be removed yet. An operator
-    /// needs the card of a dead job, and a parent the cards of its children. A cancelled job that still runs must keep
-    /// its unique name.
+    /// Returns when the job ended, by the replicated clock. Returns `None` if the job is open, or if its card is still
+    /// needed. That is so for a dead job (an operator may inspect it), for a child whose parent needs it, and for a
+    /// cancelled job that still runs (it must keep its unique name).
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
         let is_needed = self.claim.is_some() || self.parent.is_some_and(|link| link.is_kept);

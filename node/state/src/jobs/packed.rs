@@ -1,5 +1,6 @@
-//! The portable form of a card, for restoring a queue from a backup. A card refers to its labels (interned names),
-//! notes and register (its queue) by numbers. The target cluster has different numbers, so packing removes them.
+//! The portable form of a card, for restoring a queue from a backup. A card uses numbers to refer to its labels
+//! (interned names), its notes and its queue's register. Those numbers differ in the target cluster, so a packed card
+//! does not depend on them.
 
 use wiber_protocol::{
     codec::Compact,
@@ -104,8 +105,8 @@ impl Card {
             .chain(self.progress.as_mut().map(|progress| &mut progress.text))
     }
 
-    /// Converts the card's hashes from register 0 to register `number`, or back. [`super::digest`] mixes the number in
-    /// by XOR.
+    /// Converts the card's hashes between their packed form (register number 0) and their form in the register
+    /// `number`. One operation serves both directions, because [`super::digest`] mixes the number in by XOR.
     fn convert_digests(&mut self, number: u64) {
         let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
         for digest in name

@@ -33,8 +33,8 @@ const EARLY_SHOWN_MS: u64 = 3_600_000;
 /// What the state knows of a job.
 #[derive(Clone, Debug, Default)]
 pub struct JobView {
-    /// The job's record, still without data, result and full error texts. The id is empty if it must be read from the
-    /// job's message.
+    /// The job's description for the client. The caller must still add the data, the result and the full error texts
+    /// from the log. If the id is empty, the caller must read it from the job's message.
     pub record: JobRecord,
     pub data: Option<JobData>,
     pub result: StoredResult,
@@ -72,14 +72,15 @@ impl State {
         self.jobs.cards.finished() + self.topics.totals().results
     }
 
-    /// Returns how long the ended jobs of a queue are actually kept, if jobs were recently removed early.
+    /// If the queue's ended jobs were recently removed before their retention time was over, returns for how many
+    /// milliseconds they were actually kept. Otherwise returns `None`.
     pub fn kept_ms(&self, queue: &str) -> Option<u64> {
         let (at_ms, kept_ms) = self.jobs.register(self.jobs.number_of(queue)?).early?;
         (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
     }
 
-    /// Returns the offset from which the queue's jobs have cards, or `None` if no older job remains. The state cannot
-    /// find the older jobs by id.
+    /// Returns the first offset at which the queue's jobs have cards. Jobs below that offset have none, so the state
+    /// cannot find them by id. Returns `None` if no such older job remains.
     pub fn end_of_older_jobs(&self, queue: &str) -> Option<u64> {
         let register = self.jobs.register(self.jobs.number_of(queue)?);
         self.older_job_below(register, u64::MAX)
@@ -97,7 +98,8 @@ impl State {
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
             // The request names a serial that the state does not know. Do not search by id, because that could find the
-            // result of another job with the same id. The exception is a serial from before the register began.
+            // result of another job with the same id. Only a job that is older than the queue's register is still
+            // searched by id.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -147,8 +149,8 @@ impl State {
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
         let card = self.jobs.cards.get(number, slot);
         let standing = self.standing(number, slot, card.as_ref(), now_ms).or_else(|| {
-            // For a job without a card, ask the group. It remembers some of the jobs that ended before the register
-            // began.
+            // For a job without a card, ask the group. The group remembers some of the jobs that ended before the
+            // queue's register was created.
             let offset = slot
                 .offset()
                 .filter(|offset| card.is_none() && *offset < register.first_offset)?;
@@ -167,7 +169,7 @@ impl State {
             .is_some_and(|card| card.is_enqueued)
     }
 
-    /// Returns whether the job at `offset` has this `id`, and a parent that may still ask for its result.
+    /// Returns whether the job at `offset` has the given `id` and is a child whose parent may still ask for its result.
     pub fn is_awaited_child(&self, queue: &str, offset: u64, id: &str) -> bool {
         self.jobs
             .number_of(queue)
@@ -210,8 +212,8 @@ impl State {
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
-    /// Returns the scope of the queue's aliases in the dedup window. An alias maps the id of a dropped duplicate to the
-    /// serial of the job that was kept.
+    /// Returns the scope (namespace) under which the dedup window stores the queue's aliases. When an enqueue is
+    /// dropped as a duplicate, an *alias* maps its id to the serial of the job that was kept.
     pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
         self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
     }
@@ -279,7 +281,8 @@ impl State {
     }
 
     /// Returns the offset of a job's dead letter, if the letter is still stored. `of_card` is the letter's offset
-    /// according to the card. If it is `None`, asks the group, because the job may have died before it had a card.
+    /// according to the card. If `of_card` is `None`, the offset is looked up in the group, because the job may have
+    /// died before it had a card.
     pub(crate) fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
         let letter = of_card.or_else(|| {
             let group = self.consumers.get(&Key::queue(register.queue.clone()))?;
@@ -400,7 +403,8 @@ impl State {
         }
     }
 
-    /// Returns the highest offset below `end` that may belong to a job older than the queue's register.
+    /// Searches backwards for jobs that were enqueued before the queue's register was created. Returns the highest
+    /// offset below `end` at which such a job may exist.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self

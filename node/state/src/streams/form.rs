@@ -1,4 +1,6 @@
-//! The encoding of streams in a checkpoint. All numbers are varints.
+//! The encoding of streams in a checkpoint. All numbers are varints. In the grammar, `·` separates consecutive fields,
+//! and `{ }*` repeats `count` times. A field marked `bytes` is a length-prefixed string, and one marked `option` may
+//! have no value.
 //!
 //! ```text
 //! streams  = streams_revision · consumers_revision · count · { stream }*

@@ -54,8 +54,9 @@ impl Streams {
         true
     }
 
-    /// Deletes the message at `offset` unless a schedule or a consumer needs it. The check of the consumers starts
-    /// behind the consumer named `after`. Pass `None` for a new message (see [`Consumers::need`]).
+    /// Deletes the message at `offset` unless a schedule or a consumer needs it. The consumers are checked in order,
+    /// starting with the one that follows the consumer named `after`. Pass `None` for a new message (see
+    /// [`Consumers::need`]).
     pub(crate) fn delete_if_unwanted(
         &mut self,
         (name, offset): (&Arc<str>, u64),
@@ -71,7 +72,8 @@ impl Streams {
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut Work) {
         work.spend(Work::REMOVAL);
-        // Use `consume`, which schedules no review of the consumers: none of them waits for this message.
+        // Remove the message with `consume`, which does not schedule a review of the stream's consumers. No review is
+        // needed, because no consumer waits for this message.
         let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }

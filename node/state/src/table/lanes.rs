@@ -1,5 +1,5 @@
-//! An index that finds the rows of a lane. A lane's name is the start of a key, and `parts` says how many dot-separated
-//! parts of the key it has. The index is not saved, but rebuilt from the rows for the groups that use lanes.
+//! An index that finds the rows of a lane. A lane's name consists of the first `parts` dot-separated parts of a key.
+//! The index is not saved, but rebuilt from the rows for the groups that use lanes.
 
 use std::{hash::BuildHasher as _, sync::Arc};
 
@@ -23,7 +23,8 @@ pub(super) struct LaneIndex {
 }
 
 impl LaneIndex {
-    /// Returns `(hash, table number)` for a lane. The number comes from bits of the hash that the tables do not use.
+    /// Returns `(hash of the lane, index into self.tables)`. The index is taken from bits of the hash that the hash
+    /// tables themselves do not use.
     fn place(&self, lane: &str) -> (u64, usize) {
         let hash = self.hasher.hash_one(lane);
         (hash, usize::from(hash.to_le_bytes()[5]) % TABLES)

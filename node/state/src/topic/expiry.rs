@@ -17,14 +17,16 @@ impl Topic {
         self.rare.as_ref()?.uncounted_ms
     }
 
-    /// Makes the records age by cluster time from now on. `downtime_ms` is the cluster's downtime so far.
+    /// Makes the records age by cluster time from now on, so that future downtime counts towards their age.
+    /// `downtime_ms` is the cluster's total downtime so far, which does not count.
     pub(crate) fn count_downtime(&mut self, downtime_ms: u64) {
         self.rare_mut()
             .uncounted_ms
             .get_or_insert(downtime_ms.cast_signed());
     }
 
-    /// Sets the clock of an empty topic 35 years ahead, so that it can date records from before the cluster began.
+    /// Sets the clock of an empty topic 35 years (2^40 ms) ahead. Records from before the cluster began can then be
+    /// given a time on that clock without going below zero.
     pub(crate) fn allow_old_records(&mut self, downtime_ms: u64) {
         self.rare_mut().uncounted_ms = Some(downtime_ms.cast_signed() - (1 << 40));
     }
@@ -37,9 +39,9 @@ impl Topic {
         }
     }
 
-    /// Returns whether `record` needs its own row in the table. Two cases are less obvious. Records after a message
-    /// that never expires need rows, because only rows can be deleted from the middle. A record whose date `is_unsure`
-    /// needs a row, because only rows can be redated.
+    /// Returns whether `record` needs its own row in the topic's table. Two of the cases need explaining. If the topic
+    /// has a message that never expires, later records must be deleted from the middle of the topic, which requires
+    /// rows. If `is_unsure` is true, the record's date may have to be corrected later, which also requires a row.
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
@@ -60,8 +62,8 @@ impl Topic {
         by_ttl.into_iter().chain(self.too_old_ms()).min()
     }
 
-    /// Returns the table if the topic's oldest record never expires. The next record to expire must then be looked up
-    /// in the table.
+    /// Returns the topic's table only if the oldest record never expires (`Life::Lasting`). In that case the oldest
+    /// record is not the next one to expire, so the caller must search the table.
     fn behind_lasting(&self) -> Option<&Table> {
         let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
@@ -80,8 +82,9 @@ impl Topic {
         Some(stored_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::due_ms`]. Older records of the same key may have to be deleted first;
-    /// with `in_steps`, each call deletes only one of those. Returns the key that may need a marker, see [`to_mark`].
+    /// Deletes the records that expire at [`Self::due_ms`]. Older records of the same key may have to be deleted first.
+    /// If `in_steps` is true, each call deletes only one such older record. Returns the key for which a NATS stream may
+    /// need a delete marker, see [`to_mark`].
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_next() {
             return None;

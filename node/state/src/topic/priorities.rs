@@ -1,7 +1,8 @@
 //! Finds and counts the records of one priority.
 //!
-//! The priority 0 has no index, because the first urgent job would have to wait until the whole backlog is indexed. Records
-//! of the priority 0 are counted by subtracting the other priorities from the total.
+//! The default priority, 0, has no index. Building one when the first job with another priority arrives would delay
+//! that job until the whole backlog is indexed. Instead, records of priority 0 are counted by subtracting the other
+//! priorities from the total.
 
 use std::{iter::successors, ops::Range};
 
@@ -41,7 +42,7 @@ impl Topic {
         }
     }
 
-    /// Counts the records that [`Self::next_of`] finds.
+    /// Counts the records of `subset` within `offsets`. If `priority` is given, counts only records with that priority.
     pub(crate) fn count_of(&self, subset: Subset<'_>, priority: Option<i8>, offsets: Range<u64>) -> u64 {
         let count = |rows: &Versions| rows.count_from(offsets.start) - rows.count_from(offsets.end);
         let indexed = |priority| self.table()?.of_priority(subset, priority).map(count);
@@ -66,7 +67,8 @@ impl Topic {
             }
             from = next + 1;
         }
-        // An exponential search, and then a binary one.
+        // Find the first record of priority 0: double the range until it contains such a record, then halve it
+        // repeatedly.
         let has_one =
             |from: u64, length: u64| self.count_of(subset, Some(0), from..end.min(from + length)) > 0;
         let mut lengths = successors(Some(1), |length| (from + length < end).then(|| length * 2));

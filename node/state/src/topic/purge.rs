@@ -28,7 +28,7 @@ impl Work {
         left.is_some()
     }
 
-    /// Counts work that is done already.
+    /// Deducts `units` of work that is already done from the remaining budget.
     pub(crate) fn spend(&mut self, units: u64) {
         self.0 = self.0.saturating_sub(units);
     }

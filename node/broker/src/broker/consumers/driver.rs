@@ -42,17 +42,17 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 /// Limits how often push consumers poll for a missing subscriber. The pause between two polls is
 /// `RETRY_PAUSE * (1 + push consumers / CHECKS_PER_PAUSE)`.
 const CHECKS_PER_PAUSE: usize = 1_000;
-/// Nodes take turns to request messages. For each node ahead of it, a node waits for the heartbeat interval divided by
-/// this number.
+/// Nodes take turns to request messages. One turn lasts `heartbeat interval / TURNS_PER_HEARTBEAT`. A node that has two
+/// other nodes ahead of it, for example, waits for two turns.
 const TURNS_PER_HEARTBEAT: u32 = 25;
-/// The longest wait between two plans. Other consumers can free room under the cluster's limit of pending messages without
-/// waking this task.
+/// The longest time that this task sleeps before it plans deliveries again. It must poll, because it is not woken when
+/// other consumers bring the cluster back below its limit of pending messages.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// Loaded messages by offset. `None` is a message that this node cannot read.
 type Records = BTreeMap<u64, Option<Record>>;
 
-/// The next round of a consumer, according to this node's state.
+/// The plan for a consumer's next round of deliveries, computed from this node's copy of the state.
 struct Round {
     /// The total demand of the pulls that had arrived when the plan was made.
     wants: Wants,
@@ -94,7 +94,8 @@ struct Driver<'a> {
     /// Caches an expensive count: `(remaining messages, expiry of the cached value)`.
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
-    /// Set after a failed read. The next round then reads its messages before it requests them.
+    /// Set after reading messages from the log has failed. The next round then reads its messages first, and only
+    /// afterwards asks for permission to deliver them.
     reads_first: bool,
     pace: Pace,
     /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
@@ -192,8 +193,8 @@ impl Driver<'_> {
             Demand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
             Demand::Unbound(subscribed) => {
                 self.wait(subscribed).await?;
-                // Pause if the consumer still has no subscriber. Every new subscription wakes this task, and there may
-                // be thousands per second for other subjects.
+                // Pause if the push consumer still has no subscriber. Without the pause, this task would run for every
+                // new subscription to any subject, and there may be thousands per second.
                 let config = served.config().ok_or(DeliveryError::Deleted)?;
                 let is_unbound = matches!(served.receivers.demand(served, &config), Demand::Unbound(_));
                 let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();

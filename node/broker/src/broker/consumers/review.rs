@@ -14,8 +14,8 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The pause after a review, per consumer with a task. A review visits all of these consumers, so the pause grows with its
-/// cost.
+/// The pause after a review is this duration times the number of consumers that have a running task. A review visits
+/// each of those consumers, so a more expensive review runs less often.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// A guard that clears the broker's port and consumers on drop. They hold references to the [`Broker`], and that cycle
@@ -30,8 +30,8 @@ impl Drop for Attached {
 }
 
 impl Broker {
-    /// Lets NATS consumers deliver through `port`, and sends it advisories and republished messages, until `stop` is
-    /// cancelled.
+    /// Attaches the NATS port until `stop` is cancelled. `port` receives the deliveries of NATS consumers, advisories
+    /// and republished messages.
     pub(crate) fn attach_nats(self: &Arc<Self>, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
         *self.consumers.port.lock() = Some((port.clone(), stop.clone()));
         let attached = Attached(self.clone());

@@ -120,7 +120,8 @@ impl Requests<'_> {
         Ok(Joined::Member(membership, feed))
     }
 
-    /// Joins at the leader's coordinator. Returns `None` if the log has switched to format 3 meanwhile.
+    /// Joins the group through the coordinator on the leader, which manages groups before log format 3. Returns `None`
+    /// if the log has switched to format 3 meanwhile.
     async fn join_coordinator(
         &self,
         replica: &Arc<Replica>,

@@ -52,8 +52,9 @@ pub(crate) async fn check_append(
     )))
 }
 
-/// Returns whether `vote` comes from a leader, although this node knows another leader of the same term. Only a restored data
-/// folder makes this possible: a voter has forgotten its vote. The Raft engine fails if it learns of the second leader.
+/// Returns whether `vote` names a different leader than the one this node knows for the same term. Two leaders in one
+/// term are possible only if a voter forgot its vote, because its data folder was restored from a copy. The Raft engine
+/// fails if it learns of the second leader.
 fn is_second_leader(replica: &Replica, vote: Vote) -> bool {
     let known = replica.raft.state(|state| state.vote());
     known.committed && known.term == vote.term && known.voted_for != vote.voted_for

@@ -3,8 +3,9 @@
 //! The problem: clients send messages to any node in `cluster.yaml`. If one node runs with a wrong data folder, or with
 //! data that a new cluster has replaced, each cluster would acknowledge and return some of the messages.
 //!
-//! The method: a node takes part only if more nodes run in its cluster than in any other. A cluster that has a leader and
-//! contains most of the nodes in `cluster.yaml` always goes on, so strangers cannot stop it.
+//! The method: a node stays in service only if its cluster has more running nodes than any other cluster. As an
+//! exception, a cluster always stays in service if it has a leader and contains most of the nodes in `cluster.yaml`.
+//! Nodes of another cluster therefore cannot stop it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -120,8 +121,8 @@ impl OtherClusters {
     }
 }
 
-/// Returns why this node must go out of service, if another cluster has at least as many nodes as its cluster `own`.
-/// `found` has `(name, cluster)` for each other node in `cluster.yaml` that answers.
+/// Returns a reason to take this node out of service if another cluster has at least as many nodes as this node's
+/// cluster, `own`. `found` lists `(name, cluster)` for each other node in `cluster.yaml` that has answered.
 fn objection(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
     let mut names: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
     for (name, cluster) in found {

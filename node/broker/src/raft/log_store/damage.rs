@@ -1,4 +1,5 @@
-//! Lets reads of the log wait for a repair, and remembers how far a damaged end of the log may have reached.
+//! Handles damage to the log. A read that finds a damaged entry can wait for its repair. If recovery has truncated a
+//! damaged end of the log, this module keeps an upper bound on the ids of the lost entries.
 
 use std::{
     io,
@@ -47,12 +48,13 @@ impl LostBound {
 }
 
 impl LogStore {
-    /// Returns how far the log may have reached before recovery removed its end.
+    /// Returns an upper bound on the ids of the entries that were lost when recovery truncated the log.
     pub(crate) fn bound(&self) -> &LostBound {
         &self.shared.bound
     }
 
-    /// Returns the index of the first entry that recovery removed. `None` once no acknowledged entry can be missing.
+    /// Returns the index of the first entry that recovery truncated from the log. Returns `None` once it is certain
+    /// that the log lacks no entry which this node had acknowledged.
     pub(crate) fn tail_in_doubt(&self) -> Option<u64> {
         self.shared
             .lost_from
@@ -66,7 +68,7 @@ impl LogStore {
         flushed(wait).await
     }
 
-    /// Returns whether the patch was written, see [`Log::patch`].
+    /// Writes `patch` to the log and waits for the flush. Returns whether it was written, see [`Log::patch`].
     pub(crate) async fn patch(&self, patch: Patch) -> io::Result<bool> {
         let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
         self.log.patch(patch, Arc::clone(&is_written), done);
@@ -81,8 +83,8 @@ impl LogStore {
         flushed(wait).await.map(|()| std::mem::take(&mut *found.lock()))
     }
 
-    /// Call this after a failed read. Returns whether the read should be repeated, because it has found damage that is
-    /// repaired now.
+    /// Waits for the log to be repaired if a read failed with an `error` that indicates damage. Returns true if the
+    /// damage is repaired, so that the caller should repeat the read.
     pub(crate) async fn await_repair(&self, error: &io::Error) -> bool {
         if !wiber_storage::is_damage(error) {
             return false;

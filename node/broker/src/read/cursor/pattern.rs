@@ -74,8 +74,8 @@ impl PatternCursor {
         let (state, next) = (replica.state.read(), self.place.next_index);
         match (state.matching_records(&self.pattern, next), self.progress) {
             (Some(records), _) => records.saturating_sub(self.delivered as u64),
-            // Too many topics match to count. Assume that the rest of the log has as many matches per entry as the
-            // delivered part.
+            // Too many topics match for an exact count of the unread records. Estimate it, assuming that the rest of
+            // the log has as many matching records per entry as the part already delivered.
             (None, Some((first, last, records))) => {
                 state.next_index().saturating_sub(next).saturating_mul(records) / (last + 1 - first)
             }
@@ -236,7 +236,8 @@ impl PatternCursor {
         Ok(page.records)
     }
 
-    /// Like [`Self::take`] for the records of the first entry of `found`, but skips deleted and delivered records.
+    /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::take`], but skips
+    /// records that are deleted or already delivered.
     fn take_stored(&mut self, replica: &Replica, page: &mut Taken, mut records: Vec<Committed>) -> bool {
         let state = replica.state.read();
         if !self.place.is_checked(&state) {
@@ -252,8 +253,8 @@ impl PatternCursor {
         self.take(page, records)
     }
 
-    /// Adds records until the page is full. Returns whether all were added. The others are read again for the next page,
-    /// because they may be deleted by then.
+    /// Adds `records` to `page` until it is full, and returns whether all were added. The remaining records are not
+    /// cached for the next page but read again, because they may be deleted in the meantime.
     fn take(&mut self, page: &mut Taken, records: Vec<Committed>) -> bool {
         for committed in records {
             if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {
@@ -278,7 +279,8 @@ impl PatternCursor {
         self.progress = Some((first, address, records + count as u64));
     }
 
-    /// Moves the cursor past the first entry of `found`, and to the end of the lookup if no entry is left.
+    /// Removes the first entry from `found`, and moves the cursor to the next one. If none is left, moves the cursor to
+    /// the log index at which the last lookup ended.
     fn pass_entry(&mut self) {
         self.found.pop_front();
         self.delivered = 0;
@@ -288,8 +290,8 @@ impl PatternCursor {
             .map_or(self.found_up_to, |next| next.note.log_index);
     }
 
-    /// Drops the result of a lookup after retention or cleaning has made it stale. The next lookup finds the copies of
-    /// the records, or reports their loss.
+    /// Discards the entries in `found`, after retention or cleaning has deleted them from the log. The next lookup
+    /// either finds the copies that cleaning made, or reports that the records are lost.
     fn forget_found(&mut self) {
         self.found.clear();
         self.is_end = false;

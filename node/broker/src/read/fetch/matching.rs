@@ -53,9 +53,8 @@ impl Replica {
     /// Finds the next matching records after `place`, in up to `limit` log entries. Moves `place` past the addresses
     /// without such records.
     ///
-    /// # Errors
-    /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted records that the reader
-    /// needs.
+    /// # Errors Returns [`FetchError::OutOfRange`] if retention may have deleted records that the reader needs. The
+    /// error's bounds are Lamport times, not offsets.
     pub(crate) async fn matching(
         &self,
         pattern: &Pattern,
@@ -164,7 +163,7 @@ impl Replica {
     }
 
     /// Reads log entries from files and returns the matching records of each entry. Stops when the entries reach
-    /// `max_bytes`, but reads at least one. Returns an empty list if the log was cut there in the meantime.
+    /// `max_bytes`, but reads at least one. Returns an empty list if a cut has deleted the entries in the meantime.
     pub(crate) async fn cold_matched(
         &self,
         entries: Vec<Matched>,

@@ -29,8 +29,8 @@ pub(super) fn cause(
         {
             ElectionCause::Outage { leader, silence }
         }
-        // Blame the leader's silence only if it has lasted for an election timeout. A shorter value means that a late
-        // heartbeat has reset the measurement.
+        // Report the leader's silence as the cause only if it has lasted for at least an election timeout. If the
+        // measured silence is shorter, a late heartbeat has reset the measurement.
         (Some((leader, _)), Some(silence))
             if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
         {

@@ -82,7 +82,7 @@ impl Worker {
     }
 
     /// Tries the peer's possible addresses, the most likely one first, and returns the first connection that succeeds.
-    /// Of the failures, only that of the first address updates the peer's [`Presence`].
+    /// A failed attempt updates the peer's [`Presence`] only if it used the first address.
     async fn connect(&mut self) -> io::Result<(Connection, Connected)> {
         let stored = self.shared.stored.lock().clone();
         let mut failed = None;

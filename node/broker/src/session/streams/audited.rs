@@ -1,5 +1,6 @@
-//! The changes of streams and consumers that a port can ask for. Each leaves an audit line, unless it changes nothing or
-//! concerns a temporary consumer. The methods that do the work are private to this module's parent.
+//! The operations with which a port changes streams and consumers. Each operation writes an audit line, unless it
+//! changes nothing or concerns a temporary consumer. The underlying methods, which do not audit, are private to the
+//! parent module, so a port cannot call them.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! The steps with which `wiber import --from` copies a stream from `nats-server` (`wiber_protocol::import`).
 //!
-//! Each step reads how far the copy is, and writes only what is missing. So any step can be repeated, on any node.
+//! Each step first checks how much is already copied, and writes only what is missing. So any step can be repeated, on
+//! any node.
 
 mod check;
 mod consumers;

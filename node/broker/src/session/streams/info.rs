@@ -56,7 +56,7 @@ pub struct ConsumerInfo {
 }
 
 impl Session {
-    /// Returns the totals as this node knows them now.
+    /// Returns the totals over the streams, from this node's local state.
     pub fn stream_totals(&self) -> Totals {
         let mut totals = Totals::default();
         let Some(replica) = self.broker.replica() else {
@@ -115,8 +115,8 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Returns the sequences of deleted messages. Checks only `searched` sequences, starting at the oldest stored
-    /// message.
+    /// Returns the sequence numbers of deleted messages. `searched` limits how many sequence numbers are checked,
+    /// starting at the oldest stored message.
     pub fn deleted(&self, searched: usize) -> Option<Vec<u64>> {
         let state = self.replica.state();
         let topic = state.topics.get(self.name)?;

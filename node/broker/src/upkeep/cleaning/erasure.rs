@@ -16,7 +16,7 @@ use crate::{
     upkeep::{disk_space::members, log_format::SwitchError},
 };
 
-/// Why an erasure does not begin or end.
+/// The reason why an erasure could not be started or cancelled.
 #[derive(Debug, thiserror::Error)]
 pub enum EraseError {
     #[error("{}", SwitchError::NotLeading)]

@@ -9,8 +9,8 @@ use wiber_protocol::{
 use super::LogFormat;
 
 impl LogFormat {
-    /// Returns the limits that apply to publishers, and their usage. A log in format 1 already reports the limits of
-    /// format 2, unless a member prevents the switch to format 2.
+    /// Returns the limits that apply to publishers, and their usage. If the log has format 1 and no member prevents a
+    /// switch to format 2, returns the limits that will apply after the switch.
     pub(crate) fn limits(&self) -> LimitsStatus {
         let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
         let state = self.state.read();
@@ -42,8 +42,8 @@ impl LogFormat {
         })
     }
 
-    /// Returns the name of each limit that is nearly reached, with a warning. Also warns if the log's format exceeds
-    /// the one that `PIN_VARIABLE` allows.
+    /// Returns `(name of the limit, warning text)` for each limit that is nearly reached. Adds a warning if the log
+    /// format is higher than the environment variable `PIN_VARIABLE` allows.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
         // `pin` is the highest log format that this node's operator allows. The log can have a higher format if the
         // leader switched before it learnt of the pin.

@@ -1,8 +1,9 @@
 //! Stores the results and errors of jobs.
 //!
-//! A note comes directly after the worker's answer in the same entry, and is stored only if that answer has taken
-//! effect. The answer does not depend on the note, so a job can always end. The same rules apply to a *released
-//! result*: a result in the topic `results.<queue>`, which the libraries before version 0.3.0 use instead of a note.
+//! Each result or error is a note that directly follows the worker's answer in the same log entry. The note is stored
+//! only if that answer has taken effect. The answer takes effect even if the note is refused, so a job can always end.
+//! Libraries before version 0.3.0 send no note, and publish the result to the topic `results.<queue>`. The code calls
+//! that a *released result*, and applies the same rules to it.
 
 use std::sync::Arc;
 

@@ -340,7 +340,8 @@ impl State {
         self.check_room(&card, old, record)?;
         let stored = self.store_step((number, slot), (&op.name, 0), &plan, record);
         if status == JobStatus::Dead && card.end.is_none() {
-            // `store_step` has just created a card for a job that died without one. Mark the new card as dead.
+            // The job was already dead but had no card, so `store_step` has just created one. Mark the new card as
+            // dead.
             let letter = self.letter_of(self.jobs.register(number), slot.number(), None);
             self.set_end(number, slot, JobState::Dead, |card| card.letter = letter);
         }

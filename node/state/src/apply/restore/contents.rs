@@ -118,8 +118,8 @@ impl State {
             downtime_ms: 0,
             is_unsure: false,
             is_out_of_work: false,
-            // Skip deleting the key's older records. The backup already lacks every record that a newer one has
-            // displaced.
+            // Do not delete the key's older records here. Records that a newer one had replaced were already deleted
+            // when the backup was made.
             sweeps_key: true,
             is_light: message.is_light,
             age_ms: 0,

@@ -15,7 +15,8 @@ use crate::{
     now::Now,
 };
 
-/// The budget of one entry for sorting, as a multiple of `plan_steps()`. All consumers share this budget.
+/// The work that one log entry may spend on sorting jobs into lanes, as a multiple of `plan_steps()`. All consumers
+/// share this budget.
 const PLANS_PER_ENTRY: usize = 2;
 
 impl Consumers {
@@ -43,7 +44,7 @@ impl Consumers {
         }
     }
 
-    /// Builds the topics' indexes of lanes, which are not saved.
+    /// Rebuilds the lane indexes of the topics. These indexes are not saved with the state.
     pub(crate) fn index_lanes(&self, topics: &mut Topics) {
         for key in &self.summary.sets[WITH_LANES] {
             if let Some((parts, indexed_to)) = self.get(key).and_then(|of| of.backlog.lane_index()) {

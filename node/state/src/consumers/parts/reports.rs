@@ -1,5 +1,5 @@
-//! The events by which a queue's group updates the cards of its jobs (`crate::jobs`). The cards are kept outside the
-//! consumer, because there can be millions of them, and a consumer is saved whole.
+//! Defines the events that a queue's group reports so that the cards of its jobs (`crate::jobs`) get updated. The group
+//! does not hold the cards itself: there can be millions of cards, and a consumer is always saved as a whole.
 
 use std::sync::Arc;
 
@@ -55,11 +55,11 @@ pub(crate) enum JobEvent {
 /// The moment at which a job became ready to run. Its waiting time is measured from then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DueSince {
-    /// When the job got its offset.
+    /// The job has been ready since it was stored in the topic and got its offset.
     Stored,
     /// When the job's backoff, deferral or sleep ended, by the replicated clock.
     ClockMs(u64),
-    /// The job was redriven, or its last delivery reached no worker.
+    /// The time is not known, because the job was redriven or its last delivery reached no worker.
     Unknown,
 }
 

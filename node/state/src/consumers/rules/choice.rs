@@ -50,7 +50,7 @@ pub struct Wanted {
     pub skip_to: u64,
     pub(crate) max_bytes: u64,
     pub(crate) takes: Takes,
-    /// Whether a NATS consumer visits fewer records per search if its filters are expensive to match.
+    /// If true, a NATS consumer examines fewer records per search when its filters are expensive to match.
     pub(crate) weighs_filters: bool,
 }
 
@@ -278,8 +278,8 @@ impl Consumer {
         Next::Nothing
     }
 
-    /// Moves the due retries into their lanes, and reopens the lanes whose deferral or rate wait has ended. Returns
-    /// whether a job may be chosen now.
+    /// Moves the due retries into their lanes. Also reopens each lane that is no longer deferred or blocked by its rate
+    /// limit. Returns whether a job may be chosen now.
     fn tend_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
         if !self.backlog.ask_for_job() {
             return false;
@@ -317,7 +317,8 @@ impl Consumer {
             if self.backlog.is_lane_open(self.pending()[&offset].lane) {
                 return Some(offset);
             }
-            // Only the job's lane blocks it. Let the job wait in that lane, so that isolated jobs of other lanes can start.
+            // This job is blocked only by its own lane. Move it into that lane to wait, so that it does not hold up the
+            // isolated jobs of other lanes.
             self.pass(offset, Transition::Ready, context);
         }
     }

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// A record that needs its dead letter.
+/// A failed record whose dead letter has yet to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueLetter {
     pub offset: u64,
@@ -74,8 +74,8 @@ impl Consumer {
         self.pass(offset, Transition::Dead { letter, parks }, context);
     }
 
-    /// Removes the marks of deleted dead letters. If the topic `dead` was created anew, also clears all stored offsets
-    /// into it.
+    /// Catches up with changes to the dead-letter topic `dead`: forgets the "redriven" and "dropped" marks of deleted
+    /// letters. If the topic was deleted and created again, also forgets all offsets that refer to the old topic.
     fn follow_dead_topic(&mut self, dead: &Topic) {
         if self.marks.follow(dead) {
             self.forget_copies();
@@ -190,8 +190,8 @@ impl Consumer {
             && !self.pending().contains_key(&offset)
     }
 
-    /// Marks a dead letter as handled if a seek to the offset `next` will run its job again. Without the mark, the job
-    /// would count as both dead and waiting.
+    /// Prepares a seek to the offset `next`: marks as handled the dead letter of each job that the seek will run again.
+    /// Without the mark, such a job would count as both dead and waiting.
     pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
         let Some(ledger) = &mut self.ledger else { return };
         let letters = ledger

@@ -1,7 +1,8 @@
 //! Runs and cancels jobs on request, and ends those whose records are deleted.
 //!
-//! A running job is not ended at once, because its worker may still be processing it. The job is only marked with its *fate*,
-//! and ends at its answer or its deadline. Until then, it keeps its key locked and counts for `max_running`.
+//! A running job is not ended at once, because its worker may still be processing it. The job is only marked with its
+//! *fate*, and ends when the worker answers or the deadline passes. Until then, the job keeps its key locked and counts
+//! towards `max_running`.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ use crate::{
 
 impl Consumer {
     /// Makes the retrying jobs among `offsets` due now, and returns how many there are. Skips sleeping jobs, because
-    /// they would only sleep again. `resumes` also ends the deferrals of the consumer and its lanes.
+    /// they would only sleep again. If `resumes` is true, also ends the deferrals of the consumer and its lanes.
     pub(crate) fn run(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
         if resumes {
             self.pace.deferred_until_ms = 0;
@@ -87,7 +88,8 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
-    /// Returns whether a pending job counts as cancelled, purged or lost, given that its record is deleted.
+    /// Returns the fate (cancelled, purged or lost) of the pending job at `offset`, whose record has been deleted.
+    /// Returns `None` if no such job is pending.
     pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<Fate> {
         let job = self.pending().get(&offset)?;
         Some(job.fate.unwrap_or_else(|| source.fate_of(offset, job.copy)))

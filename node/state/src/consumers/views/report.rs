@@ -33,7 +33,7 @@ impl Consumer {
         last.map(|event| event.at_ms)
     }
 
-    /// Returns the offset at which the search for new records stands.
+    /// Returns the consumer's position: the offset at which its search for new records continues.
     pub(crate) fn position(&self, key: &Key, topics: &Topics) -> u64 {
         self.backlog.position(self.source(key, topics))
     }
@@ -115,8 +115,9 @@ impl Consumer {
         !self.pending().waiting(Wait::Alone).is_empty()
     }
 
-    /// Returns whether members hold jobs and the group has seen no recent pull. The group then does not know that a
-    /// pull could take over the jobs of a hung member. So a waiting pull must commit a request to make itself known.
+    /// Returns whether a waiting pull must commit a request to make itself known to the group. This is so if members
+    /// hold jobs and the group has seen no recent pull. Without the request, the group would not know that a pull could
+    /// take over the jobs of a hung member.
     pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
@@ -171,8 +172,8 @@ impl Consumer {
         ranges
     }
 
-    /// Describes the consumer without its members, counting only the records before the consumer's position. The method
-    /// `line` also counts the later records.
+    /// Builds the consumer's status line, without the list of members. Counts only the records before the consumer's
+    /// position, whereas the method `line` also counts the later records.
     pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
         let (passed, first_passed) = self.backlog.passed_records(source);

@@ -1,4 +1,6 @@
-//! The encoding of the tasks that changed in an index segment. All numbers are varints.
+//! The encoding of the tasks that changed in an index segment. All numbers are varints. In the grammar, `·` separates
+//! consecutive fields, `{ }*` repeats `count` times, and `[task]` is present only if the optional serial is. A field
+//! marked `bytes` is a length-prefixed string.
 //!
 //! ```text
 //! changes = count · { stream bytes · kind · number · serial option · [task] }*

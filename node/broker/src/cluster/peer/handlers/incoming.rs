@@ -5,8 +5,8 @@ use wiber_protocol::{ids::RaftId, rpc::SnapshotChunk};
 
 use crate::cluster::refusal::Refusal;
 
-/// Maximum size of a snapshot that a node accepts. With the default limits and the longest keys, a snapshot has less than
-/// 10 GiB. Memory is taken only for chunks that have arrived.
+/// Maximum size of a snapshot that a node accepts. With the default limits and the longest keys, a snapshot is smaller
+/// than 10 GiB. Memory is allocated only as chunks arrive.
 const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 
 /// The snapshot that is being received, if any. A new snapshot replaces an unfinished one.

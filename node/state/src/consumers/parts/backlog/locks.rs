@@ -44,10 +44,11 @@ impl Lock {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Locks {
-    /// Sorted by the key's hash first, so that a lookup compares few strings.
+    /// The lock of each key, indexed by `(hash of the key, key)`. The hash comes first, so that a lookup compares few
+    /// strings.
     by_key: Paged<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
-    /// `(offset of the first passed record, key)` for each key that has passed records.
+    /// `(offset of the first skipped record, key)` for each key that has records which the search has skipped.
     passed: PagedSet<(u64, Arc<str>)>,
     passed_sum: u64,
 }
@@ -85,7 +86,7 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns `(offset of the first passed record, key)` for each key that has passed records.
+    /// Returns `(offset of the first skipped record, key)` for each key that has records which the search has skipped.
     pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -164,8 +165,8 @@ impl Locks {
     }
 }
 
-/// The locked keys of the records that a search has just passed. They let the search skip a long backlog by counting: if
-/// these keys account for all records in a range, the range has no record to deliver.
+/// The locked keys whose records a search has just skipped. The search uses them to jump over a long backlog: if the
+/// record counts of these keys add up to the size of a range, that range has no deliverable record.
 #[derive(Default)]
 pub(super) struct Passed<'a> {
     keys: BTreeSet<&'a str>,
@@ -173,7 +174,7 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Passed<'a> {
-    /// Notes that the search has passed a record of the locked `key`. After enough calls, tries to jump over a whole
+    /// Notes that the search has skipped a record of the locked `key`. After enough calls, tries to jump over a whole
     /// run of locked records at the start of the offset range `later`.
     ///
     /// Returns the offset at which the search may continue, or `None` if there is no jump. `count` returns the number

@@ -1,8 +1,8 @@
 //! Remembers which deliveries of a group were answered, and how. A worker that loses the reply to its answer and retries is
 //! told that its receipt has expired. This module lets the worker find out whether its first answer took effect.
 //!
-//! No decision of `apply` depends on this, and it is not saved. So it works in every log format, and each node knows the
-//! entries that it has applied since its start.
+//! The remembered answers affect no decision of `apply`, so they work in every log format. They are not saved, so a
+//! node knows only the answers that it has applied since it started.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,9 @@ use wiber_protocol::{work::LastAnswer, work_op::Verdict};
 
 use crate::mutant::{self, Mutant};
 
-/// Each group may store an equal share of [`ALL_RANGES`], clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one range for
-/// each pending record. Beyond that, the group forgets its oldest deliveries.
+/// Bounds on the ranges of deliveries that one group remembers. Its limit is `ALL_RANGES / number of consumers`,
+/// clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one for each pending record. A group that exceeds its limit forgets
+/// its oldest deliveries.
 const FEWEST_RANGES: usize = 4;
 const MOST_RANGES: usize = 4_096;
 const ALL_RANGES: usize = 131_072;
