@@ -76,7 +76,7 @@ pub struct Replica {
     pub(crate) candidacy: Arc<Candidacy>,
     /// The time of the last message from a leader. `None` before the first one.
     pub(crate) leader_heard: Mutex<Option<Mark>>,
-    /// Whether this node leads without the answers of a majority. Then it accepts no records.
+    /// Whether this node is the leader but no longer gets answers from a majority. It then accepts no records.
     pub(crate) majority_lost: AtomicBool,
     /// Whether this leader has paused its heartbeats. The pause lets the other nodes elect a leader that can reach a
     /// majority.
@@ -92,16 +92,16 @@ pub struct Replica {
 pub(crate) struct OutOfService {
     /// The leader says that this node is not a member.
     pub not_a_member: Option<String>,
-    /// Other members have committed other log entries than this node.
+    /// Set if the committed log entries of other members differ from this node's.
     pub two_histories: Option<String>,
     /// Other nodes in `cluster.yaml` run in another cluster.
     pub other_cluster: Option<String>,
-    /// Reads or writes of the disk do not return.
+    /// Set while reads or writes on the disk hang.
     pub disk_hangs: Option<String>,
 }
 
 impl OutOfService {
-    /// Returns the reason that the administrator should know first. `None` while the node is in service.
+    /// Returns the most important reason why the node is out of service, or `None` while it is in service.
     pub(crate) fn reason(&self) -> Option<&String> {
         let reasons = [
             &self.two_histories,
@@ -171,7 +171,8 @@ impl Replica {
         self.log_format.current() < 3 && !self.log_format.is_new()
     }
 
-    /// Returns whether the log has this format, or every member is known to read it.
+    /// Returns whether the log already has at least `format`, or can switch to it. It can if the cluster is new, or if
+    /// every member is known to support `format`.
     pub(crate) fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format
             || self.log_format.is_new()
@@ -255,8 +256,8 @@ impl Replica {
         drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
     }
 
-    /// Waits until the time since the start is the next multiple of `period`. Regular tasks that wait like this wake an
-    /// idle node together instead of one by one.
+    /// Sleeps until the node's uptime is the next multiple of `period`. This aligns periodic tasks, so that an idle
+    /// node wakes once for all of them.
     pub(crate) async fn await_period(&self, period: Duration) {
         let now = Instant::now();
         let passed = Duration::from_nanos_u128((now - self.started).as_nanos() % period.as_nanos());

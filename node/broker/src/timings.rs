@@ -18,8 +18,8 @@ pub struct Timings {
     /// been silent for `election_timeout_max` plus that timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// When another voter asks whether the leader is lost, this node watches the leader for this long before it answers
-    /// no.
+    /// Another voter may ask whether this node has lost the leader, too. This node waits up to this long to notice the
+    /// loss before it answers "no".
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
@@ -67,7 +67,7 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// For one data centre: round trips of a few milliseconds.
+/// The timings for nodes in one data centre, with round trips of a few milliseconds.
 static LAN: Timings = Timings {
     network: NetworkKind::Lan,
     heartbeat: ms(100),
@@ -93,8 +93,8 @@ static LAN: Timings = Timings {
     founder_head_start: ms(2_000),
 };
 
-/// For several cities: round trips of up to 300 ms, and flushes of up to 400 ms. Before a node answers, it may have to
-/// finish one flush and do another, so an answer takes up to 1.1 s.
+/// The timings for nodes in different cities: round trips of up to 300 ms, and flushes of up to 400 ms. Before a node
+/// answers, it may have to finish one flush and do another, so an answer takes up to 1.1 s.
 static WAN: Timings = Timings {
     network: NetworkKind::Wan,
     heartbeat: ms(1_000),
@@ -121,7 +121,8 @@ static WAN: Timings = Timings {
 };
 
 impl Timings {
-    /// Returns how long an advance request stays valid on the leader (see `write/advances.rs`).
+    /// Returns how long the leader keeps an advance request: a node's request for a NATS consumer's messages that do
+    /// not exist yet (see `write/advances.rs`).
     pub fn advance(&self) -> Duration {
         self.read_index / 2
     }
@@ -139,12 +140,12 @@ impl Timings {
         self.election_timeout_max
     }
 
-    /// Returns the time after which a leader without the answers of a majority has probably been replaced.
+    /// Returns how long a leader can go without answers from a majority before it has probably been replaced.
     pub(crate) fn cut_off(&self) -> Duration {
         self.member_silence * 3
     }
 
-    /// Returns whether answers that usually take `round_trip` are too late for the leader's heartbeats.
+    /// Returns whether a peer with this usual `round_trip` is too far away to answer the leader's heartbeats in time.
     pub(crate) fn is_far(&self, round_trip: Duration) -> bool {
         round_trip >= self.heartbeat * 3 / 4
     }

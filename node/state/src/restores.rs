@@ -24,7 +24,7 @@ use crate::consumers::{Arriving, Key};
 /// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
 /// are remembered.
 pub(crate) const MAX_RESTORES: usize = 16;
-/// A restore whose groups are larger than this is refused.
+/// Maximum size of the encoded groups in one restore, in bytes. A larger restore is refused.
 pub(crate) const MAX_STAGED_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Restores {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Restore {
-    /// The first topic that the user has asked for.
+    /// The restore's name: the first of the topics that the user has asked to restore.
     pub name: Arc<str>,
     pub begun: Begun,
     /// The sequence number expected for the restore's next record. A record with a lower number is a repeat.
@@ -60,7 +60,7 @@ wire! { Compact:
 }
 
 impl Restores {
-    /// Returns the first requested topic of each unfinished restore.
+    /// Returns a name for each unfinished restore: the first topic that the restore has requested.
     pub fn unfinished(&self) -> impl Iterator<Item = &str> {
         self.open.values().map(|restore| &*restore.name)
     }

@@ -45,11 +45,11 @@ pub struct Totals {
     pub records: u64,
     /// The stored records with a key or a time to live.
     pub tracked_records: u64,
-    /// The tracked records that count for the cluster's limit. See [`crate::Row::is_light`].
+    /// How many of `tracked_records` count towards the cluster's limit on such records. See [`crate::Row::is_light`].
     pub limited_records: u64,
     /// The estimated number of unfinished jobs in the topics with `retention: done`.
     pub open_jobs: u64,
-    /// The released results: the results of jobs that are stored in `results.<queue>`.
+    /// The number of job results that are stored in `results.<queue>` topics ("released" results).
     pub results: u64,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
@@ -78,7 +78,7 @@ struct Summary {
     aged: BTreeSet<(u64, Arc<str>)>,
     /// The topics that keep done records, sorted by when their next done record is due for deletion.
     done: BTreeSet<(u64, Arc<str>)>,
-    /// The topics with released results, by the time at which the oldest one was stored.
+    /// The `results.<queue>` topics that hold job results, sorted by when their oldest result was stored.
     results: BTreeSet<(u64, Arc<str>)>,
     /// The deleted topics, by the time of the deletion.
     deleted: BTreeSet<(u64, Arc<str>)>,
@@ -317,12 +317,13 @@ impl Topics {
 
     /// Runs `change` on a topic that is about to be written to. Creates the topic first if it is unknown or deleted.
     pub(super) fn open<T>(&mut self, name: &Arc<str>, now: Now, change: impl FnOnce(&mut Topic) -> T) -> T {
-        // Format 1 needs no `created_index`, because a topic's offsets never restart. It also has no topic settings.
+        // In log format 1, a topic's offsets never restart, so `created_index` is not needed. That format has no topic
+        // settings either.
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
             topic.undelete();
-            // Give a conversation's topic default settings, because the cluster's `retention` skips topics that have
-            // settings.
+            // Exempt a conversation's topic from the cluster's `retention`. Giving it default settings is enough,
+            // because `retention` skips every topic that has settings.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
                 topic.configure(TopicPolicy::default());
             }
@@ -389,7 +390,7 @@ impl Topics {
         self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
     }
 
-    /// Returns `(time when stored, topic)` for the oldest released result.
+    /// Returns `(time when stored, topic)` for the oldest job result in any `results.<queue>` topic.
     pub(crate) fn oldest_result(&self) -> Option<(u64, &Arc<str>)> {
         self.summary
             .results
@@ -461,7 +462,8 @@ impl Topics {
             .min()
     }
 
-    /// Deletes the next records that have expired by `clock_ms`. Returns their topic, and the key that may need a marker.
+    /// Deletes the next records that have expired by `clock_ms`. Returns `(topic, key)`. `key` is set if the expiry may
+    /// call for a NATS delete marker for that key.
     pub(super) fn expire_next(
         &mut self,
         clock_ms: u64,
@@ -497,9 +499,9 @@ impl Topics {
         self.changed.len()
     }
 
-    /// Seals the growing index segment. Returns
-    /// `(encoded changes of the topics, rows for the segment's table of runs)`. In log format 1, `rounded_ms` is the
-    /// current replicated clock, for [`Topic::round_age`]. Otherwise it is `None`.
+    /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
+    /// the segment's table of runs. `rounded_ms` is set only in log format 1, where it is the replicated clock's time
+    /// to pass to [`Topic::round_age`].
     pub(super) fn seal(&mut self, since: Since, rounded_ms: Option<u64>) -> (Bytes, Vec<(u32, u64)>) {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();
@@ -526,7 +528,8 @@ impl Topics {
             topic.check(name)?;
             rebuilt.update(name, Facts::default(), Facts::of(name, topic));
         }
-        // `latest` is not compared, because its contents depend on which topics it has dropped earlier.
+        // Do not compare `latest`. That set is bounded, so its contents depend on which topics were evicted earlier,
+        // and a rebuilt set can differ.
         let [own, other] = [&self.summary, &rebuilt]
             .map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.results, &of.deleted));
         Invariant::Totals.require(own == other, &[])

@@ -6,7 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// A pattern with more parts is truncated, so its reader may be woken needlessly.
+/// Maximum number of parts of a registered pattern. A longer pattern is truncated, so its reader may be woken
+/// needlessly.
 const MAX_PARTS: usize = 16;
 
 /// The names that a pattern is matched against.
@@ -53,7 +54,7 @@ fn parts(pattern: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Branch {
-    /// Wakes the readers of `name`, which occurs in the entry `log_index`.
+    /// Wakes the readers whose patterns match `name`. `log_index` is the entry in which `name` occurs.
     pub(crate) fn touch(&self, name: &str, log_index: u64) {
         let (part, rest) = name
             .split_once('.')
@@ -122,8 +123,8 @@ impl PatternWatch {
         }
     }
 
-    /// Returns the first log index with a match since the last call, or `u64::MAX`. Only the first match after this call wakes
-    /// the reader.
+    /// Returns the index of the first log entry that has matched the patterns since the last call, or `u64::MAX` if
+    /// none has. The next match wakes the reader, but further matches do not until this is called again.
     pub(crate) fn take_first(&self) -> u64 {
         let mut taken = u64::MAX;
         self.bell.send_if_modified(|first| {

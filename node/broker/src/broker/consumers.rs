@@ -28,7 +28,8 @@ pub use self::{
 use super::{Broker, life::spawn_until};
 use crate::{jetstream::error::ApiError, replica::Replica};
 
-/// Maximum number of local consumers. Further ones are refused.
+/// Maximum number of local NATS consumers, which exist only on this node and are not replicated. Further ones are
+/// refused.
 const MAX_LOCAL: usize = 10_000;
 
 /// The consumers that have a task on this node.
@@ -95,7 +96,7 @@ impl Broker {
         self.serve_consumer(&replica, Key::nats(stream, name), id, None)
     }
 
-    /// Creates a local consumer.
+    /// Creates a local consumer, which lives only in this node's memory and is not replicated.
     pub(crate) fn define_local(
         self: &Arc<Self>,
         replica: &Arc<Replica>,

@@ -1,4 +1,4 @@
-//! Measures the disk of the log, and warns in the status and in the node's log when it is filling.
+//! Measures the free space on the log's disk. If the disk is filling up, shows a warning in the status and logs it.
 
 use std::{sync::Arc, time::Duration};
 

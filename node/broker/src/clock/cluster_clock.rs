@@ -98,8 +98,8 @@ impl ClusterClock {
 
     /// Returns the current time. Synchronised cluster time never goes back, unless it is set to an earlier time.
     pub fn moment(&self) -> Moment {
-        // Read the model before the clocks. If the thread is delayed in between, the result is less exact, but still
-        // correct.
+        // Copy the parameters that convert to cluster time before reading the clocks. If the thread is delayed in
+        // between, the result is less exact, but still correct.
         let reading = *self.reading.read();
         let (wall_ns, mono_ns) = (self.clock.wall_ns(), self.clock.monotonic_ns());
         let stamp = reading.at(wall_ns, mono_ns);

@@ -1,10 +1,10 @@
-//! The time in which this process has really run.
+//! A clock that counts only the time during which this process runs.
 //!
-//! While a machine is overloaded or suspended, a process gets no processor time. Then it receives no messages either, and
-//! must not take that for the silence of another node. So this clock stands still while the process does not run.
+//! While a machine is overloaded or suspended, the process gets no processor time and receives no messages. It must not
+//! conclude that other nodes were silent, so this clock stands still meanwhile.
 //!
-//! A task marks at regular intervals that the process runs ([`RunningTime::beat`]). Time beyond such an interval does not
-//! count.
+//! A task calls [`RunningTime::beat`] at regular intervals. If a call comes late, the clock advances by at most
+//! `LONGEST_US`.
 
 use std::time::Duration;
 
@@ -40,9 +40,9 @@ pub(crate) struct Mark {
 /// The time since a [`Mark`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Elapsed {
-    /// The time in which this process ran, and so would have received a message.
+    /// The part of the elapsed time during which this process was running and could receive messages.
     pub ran: Duration,
-    /// The time in which this process did not run. No other node is to blame for it.
+    /// The part of the elapsed time during which this process was not running. It must not count as a peer's silence.
     pub starved: Duration,
 }
 

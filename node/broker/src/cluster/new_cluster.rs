@@ -4,8 +4,8 @@
 //! can neither reach it nor be reached by it. The node writes the new membership to the log when it opens the log
 //! ([`ContinuedLog::founding_entry`]).
 //!
-//! This is also the only way to give up damaged entries in the middle of a log. Their offsets are then used again, and the
-//! new cluster id tells readers so.
+//! This is also the only way to give up damaged entries in the middle of a log. New messages then reuse the offsets of
+//! the lost messages. Readers can detect that by the changed cluster id.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -82,8 +82,8 @@ pub fn force(
         .cloned()
         .collect();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
-    // If `--force-new-cluster` is only left over from an earlier start, log an error here as a warning and continue.
-    // The node must start, so that the other nodes can repair its log.
+    // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
+    // warning. The node must start, so that the other nodes can repair its log.
     let is_cut = match give_up_damage(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");
@@ -206,8 +206,8 @@ fn answering_members(
     own: &NodeSpec,
     config: &ClusterConfig,
 ) -> anyhow::Result<Answering> {
-    // A changed address can mean that this node runs in a copy of the cluster. The stored addresses then lead to the
-    // original cluster, whose nodes must not count as peers.
+    // If this node's address differs from its address in the stored membership, the node may run in a copy of the
+    // cluster. The other stored addresses then lead to the original cluster, whose nodes must not count as peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member(own));
     let others = membership
         .members
@@ -249,7 +249,7 @@ fn refuse_majority(
     );
 }
 
-/// Returns an error if a running member has newer entries than this node, whose log ends with `last`: they may contain
+/// Returns an error if a running member has entries after `last`, the end of this node's log. Those entries may contain
 /// acknowledged messages.
 fn refuse_older(id: &str, last: LogId, answering: &Answering) -> anyhow::Result<()> {
     let newest = answering.values().max_by_key(|status| status.last_log_index);
@@ -269,7 +269,7 @@ fn list(members: &Answering) -> String {
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Logs which messages the new cluster may lack or may have in addition.
+/// Logs how the new cluster's messages may differ from those that the old cluster acknowledged.
 fn report_missing(found: &Found, id: &str, old_cluster: ClusterId, answering: &Answering) {
     let last = found.last.index;
     tracing::warn!(

@@ -32,7 +32,7 @@ pub(super) fn value(word: &str, (_, first, last, names): Field) -> Option<u32> {
         .filter(|value| (first..=last).contains(value))
 }
 
-/// Returns the range and the step of one item of a list.
+/// Parses one item of a cron field's comma-separated list, such as `1-5/2`. Returns `(range of values, step)`.
 pub(super) fn range_and_step(item: &str, field: Field) -> Option<(RangeInclusive<u32>, usize)> {
     let (range, step) = item.split_once('/').unwrap_or((item, "1"));
     let values = match range.split_once('-') {

@@ -13,11 +13,12 @@ use tz::TimeZone;
 use wiber_protocol::status::{ZoneRules, ZoneSource};
 
 const MACHINE_FOLDER: &str = "/usr/share/zoneinfo";
-/// Where to find the database's version: `(file name, text that precedes the version)`. Linux has the first file, and
-/// BSD and macOS have the others.
+/// Where to find the version of the machine's time zone database: `(file name, text that precedes the version)`. Linux
+/// has the first file, and BSD and macOS have the others.
 const VERSION_FILES: [(&str, &str); 3] = [("tzdata.zi", "# version "), ("+VERSION", ""), ("version", "")];
 
-/// The rules that this process uses. The machine's version is read once.
+/// The time zone rules that this process uses. The choice between the machine's rules and the built-in ones is made
+/// once.
 pub(crate) static RULES: LazyLock<ZoneRules> = LazyLock::new(|| rules_with(Path::new(MACHINE_FOLDER)));
 
 /// Returns a zone such as `Europe/Berlin`, by its exact name. Each zone is read once.

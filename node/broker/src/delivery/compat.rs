@@ -99,7 +99,7 @@ impl MemberHandle {
         }
     }
 
-    /// Returns what must run when these assigned records are sent to the client.
+    /// Returns a callback that marks `records` as sent. The caller must run it when the records go to the client.
     pub fn on_send(&self, records: Vec<DeliveredRecord>) -> OnSend {
         let unsent = self.unsent.clone();
         Box::new(move || records.into_iter().for_each(|record| unsent.remove(record)))
@@ -228,8 +228,8 @@ impl Coordinators {
         }
     }
 
-    /// Returns how long this node has run coordinators in `term`. All deliveries by earlier leaders are older than
-    /// that.
+    /// Returns the time since this node started its first coordinator in `term`. Every delivery by an earlier leader is
+    /// at least that old.
     fn led_for(&self, term: u64) -> Duration {
         let mut first_start = self.first_start.lock();
         match *first_start {

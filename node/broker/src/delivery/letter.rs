@@ -44,7 +44,8 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         Some(key.topic.to_string()),
         Some(key.listed_name()),
         Some(due_letter.offset.to_string()),
-        // The count can be 0: a full disk may have refunded the attempt before the worker rejected the record.
+        // Report at least 1 attempt. `attempts` can be 0 if the attempt was not counted because of a full disk, and the
+        // worker then rejected the record.
         Some(due_letter.attempts.max(1).to_string()),
         Some(Failure::reason(due_letter.failure).to_owned()),
         Some(original.id.clone()),
@@ -95,8 +96,8 @@ fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
 /// ```text
 /// original = lamport: varint · term: varint · log_index: varint · has_headers: flag · batch: bytes
 /// ```
-/// `batch` is the original record, minus the parts that the letter already contains: the body, the block of NATS
-/// headers, and usually the headers.
+/// The fields are listed in order, as `name: encoding`. `batch` is the original record, minus the parts that the letter
+/// already contains: the body, the block of NATS headers, and usually the headers.
 pub(super) fn keep_original(letter: &mut Record, original: &Committed) {
     let mut rest = Record {
         body: Bytes::new(),

@@ -52,7 +52,7 @@ pub struct Membership {
     nacked: BTreeSet<u64>,
     /// The number of the last delivery that the client keeps after a `stop`. `u64::MAX` until then.
     taken: u64,
-    /// The task that extends the member's records, if the client has asked for it.
+    /// The task that keeps extending the deadlines of the member's records, if the client has asked for that.
     holding: Option<AbortOnDropHandle<()>>,
 }
 
@@ -62,8 +62,8 @@ pub struct Feed {
     token: u64,
     local: Arc<LocalMember>,
     contact: Arc<Contact>,
-    /// `read` is the number of the last delivery that was read. `skips` is the number of the last reported skip of
-    /// deleted records.
+    /// `read` is the number of the last delivery that was read. `skips` is the number of the last skip that was
+    /// reported to the client. A skip is a range of records that were deleted before their delivery.
     read: u64,
     skips: u64,
     extends: bool,
@@ -138,7 +138,7 @@ impl Membership {
         self.holding.is_some()
     }
 
-    /// Asks for no further records, without waiting for the commit.
+    /// Tells the group to deliver no further records to this member. Does not wait for the commit.
     pub fn drain(&self) {
         self.local.has_drained.store(true, Relaxed);
         self.replica
@@ -292,9 +292,9 @@ impl Feed {
 
     /// Reads the next records, up to about `max_bytes`. The result may be empty.
     ///
-    /// Any error except [`FetchError::Incomplete`] ends the membership, and counts as this node's fault, not a job's.
-    /// An unreadable record is an error only if the member can try elsewhere: it runs no job, and the cluster has other
-    /// nodes.
+    /// Any error except [`FetchError::Incomplete`] ends the membership. The error is blamed on this node, not on a job.
+    /// An unreadable record causes an error only if the member can move to another node: the cluster must have other
+    /// nodes, and the member must have no running job.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
@@ -315,7 +315,8 @@ impl Feed {
         if let Some(error) = unreadable.filter(|_| jobs.is_empty()) {
             self.pass_unreadable(error, &grants[..grants.len() - unread.len()])?;
         }
-        // During the read, a record may have been acknowledged or have gone to another member.
+        // Drop the jobs that this member no longer holds. During the read, a job may have been acknowledged or have
+        // gone to another member.
         let state = self.reader.replica.state.read();
         let group = self.reader.group(&state);
         jobs.retain(|job| {
@@ -329,7 +330,8 @@ impl Feed {
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
     }
 
-    /// Gives back deliveries that were made before the member's stop was committed.
+    /// Gives `grants` back to the group as unsent. The group delivered them before the member's request to stop was
+    /// committed.
     fn give_back(&mut self, grants: &[Grant]) {
         let JobReader { replica, key, .. } = &self.reader;
         let unsent = grants

@@ -24,9 +24,10 @@ use crate::{
     replica::Replica,
 };
 
-/// One read has at most this many records. Each may be in another entry, which stays in memory until the read ends.
+/// Maximum number of records in one read. This bounds memory: each record may be in a different log entry, and all
+/// those entries stay in memory until the read ends.
 const STEP_RECORDS: usize = 128;
-/// A list shows this many characters of a text.
+/// In a list of jobs, long texts are shortened to this many characters.
 const PREVIEW_CHARS: usize = 200;
 
 const NOT_ASKED: &str = "the job has not asked for its result to be kept";

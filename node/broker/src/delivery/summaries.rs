@@ -26,17 +26,21 @@ use crate::{
 
 /// The shortest pause between two summaries.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause. Without this limit, suspending the process during a summary would cause a very long pause.
+/// The longest pause between two summaries. The pause grows with the time that a summary took, so without this limit a
+/// process that was suspended during a summary would pause for very long.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The pause is this many times as long as the last summary took, clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
+/// The pause between two summaries, as a multiple of the time that the last summary took to compute. The pause is
+/// clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 50;
 /// Maximum number of consumers in the status and the metrics. The consumers with the largest lag are chosen.
 const MAX_IN_STATUS: usize = 2_000;
 /// Maximum number of consumers that are visited under one lock of the state.
 const STEP: usize = 512;
-/// A listing computes the current lag of this many groups with a filter. It takes the lag of further groups from the summary.
+/// Maximum number of filtered groups whose lag a listing counts afresh. Further groups show the lag from the last
+/// summary.
 const COUNTED_IN_LISTING: usize = 16;
-/// Maximum number of cancelled jobs that a report names. Without that list, they would look done or undelivered.
+/// Maximum number of cancelled jobs that a group's report lists. The report lists them because they would otherwise
+/// look done or undelivered.
 const MAX_CANCELLED_IN_REPORT: usize = 1_000;
 
 /// Returns whether the consumer's lag can be computed without searching its topic.
@@ -124,8 +128,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
     Some(Row { key, line, backlog })
 }
 
-/// Returns the consumer's backlog with a count of 0, for the caller to fill in. Its `first` is the offset at which to
-/// begin the search.
+/// Returns the consumer's `Backlog` with a count of 0. The caller does the counting, starting at the offset in `first`.
 fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
@@ -143,8 +146,8 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
     }
 }
 
-/// The consumers that were visited while the state was locked once. The `GroupLine` is `None` unless `is_quick` is true
-/// for the consumer.
+/// One step of a listing: the consumers visited during one hold of the state's lock. A consumer has a `GroupLine` only
+/// if `is_quick` is true for it.
 type Step = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
@@ -178,8 +181,8 @@ impl Replica {
         )
     }
 
-    /// Returns the lines of the groups and NATS consumers whose topics begin with `prefix` and are requested, sorted by
-    /// topic. `adjust` can change each line.
+    /// Describes the groups and NATS consumers, sorted by topic. Includes only topics that begin with `prefix` and pass
+    /// `is_requested`. `adjust` can change each `GroupLine`.
     pub(crate) async fn consumer_lines(
         &self,
         prefix: &str,

@@ -1,8 +1,8 @@
-//! The file with the snapshot at the cut, and its spare copy.
+//! Stores the snapshot of the state at the point where the log was cut, and a spare copy of that snapshot.
 //!
-//! The state has changed since the cut, and the log before the cut is deleted, so neither can rebuild the file. A node
-//! therefore keeps a spare copy: in memory, or in a second file if the snapshot is large. A reader gets whichever copy is
-//! intact, and the scrubber repairs the damaged copy.
+//! A damaged snapshot cannot be rebuilt: the state has changed since the cut, and the log before the cut is deleted. A
+//! node therefore keeps a spare copy: in memory, or in a second file if the snapshot is large. A reader gets whichever
+//! copy is intact, and the scrubber repairs the damaged copy.
 
 use std::{
     io,
@@ -25,7 +25,7 @@ pub(super) const SPARE: &str = "cut.spare";
 /// A spare copy of up to this size stays in memory. A larger copy also stays in memory while the disk has no space for
 /// it.
 pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
-/// The size of one read for the scrubber, and of one answer to another node.
+/// The snapshot is read in parts of this size, both by the scrubber and to answer another node.
 pub(super) const PART_BYTES: usize = 1 << 20;
 
 /// What a node knows of its snapshot without reading it.
@@ -54,7 +54,7 @@ impl KnownCut {
 #[error("{0}")]
 struct LostCut(String);
 
-/// Returns whether an operation has failed only because the snapshot must be copied from another node.
+/// Returns whether `error` says that this node has no intact snapshot, and must copy one from another node.
 pub(crate) fn is_lost_cut(error: &io::Error) -> bool {
     error
         .get_ref()
@@ -115,7 +115,7 @@ pub(crate) fn read_cut_part(
     Ok(bytes.into())
 }
 
-/// Deletes a file durably, if it exists. Returns whether it did.
+/// Deletes a file durably, if it exists. Returns whether the file existed.
 fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.unlink(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -125,8 +125,8 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 }
 
 impl Index {
-    /// Reads the snapshot when the node starts. If no copy is intact but the log still has all entries, deletes the
-    /// copies. If the log was already cut, fails instead.
+    /// Reads the snapshot when the node starts. If no copy is intact, the result depends on the log. An uncut log needs
+    /// no snapshot, so the damaged copies are deleted. With a log that was cut, the call fails.
     pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
         let (purged, spare) = (self.log.purged().map(|(_, index)| index), self.dir.join(SPARE));
         let (checkpoint, bytes, path) = match read_intact(&self.dir, &*self.disk, purged) {
@@ -216,8 +216,8 @@ impl Index {
         remove(&*self.disk, &self.dir.join(SPARE)).map(drop)
     }
 
-    /// Reserves disk space for the next snapshot, and then writes a large spare copy to its file. The reservation has
-    /// priority.
+    /// Reserves disk space for the next snapshot. Only then writes the spare copy to its file, if the copy is large,
+    /// because the reservation needs the space more urgently.
     pub(super) fn finish_cut(&self, written: &mut Written) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)

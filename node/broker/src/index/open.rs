@@ -59,8 +59,8 @@ pub(crate) fn open(
             disk.unlink(&path).map_err(|e| at(&path, "cannot delete", &e))?;
         }
     }
-    // Make sure that the last process's snapshot survives a power loss. The log entries that it replaces may already be
-    // deleted.
+    // Sync the directory, so that a snapshot written before this restart survives a power loss. The log entries that
+    // the snapshot replaces may already be deleted.
     sync_dir(&*disk, &dir)?;
     let mut index = Index {
         dir,
@@ -99,9 +99,9 @@ pub(crate) fn open(
     index.reserve_if_possible(&mut written, snapshot_bytes)?;
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
-        // Repeat the last cut, because the previous process may have stopped in the middle of it. Wait for the log
-        // entry `cut_entry` only if the cut's snapshot is not on disk yet. A node that received the snapshot from
-        // another node may not have that entry.
+        // Repeat the last cut, because the node may have stopped in the middle of it. The cut normally waits for
+        // `cut_entry`, the log entry that ordered it. Skip that wait if the cut's snapshot is already on disk: a node
+        // that received the snapshot from another node may not have the entry.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.resume(Job::Cut {
             at,

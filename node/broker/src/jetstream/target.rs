@@ -110,8 +110,9 @@ impl Target {
     /// later, when the record is applied.
     pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
-        // A subject that ends in `>` needs another check. The right `a.*` matches `a.>` as plain text, but an expectation
-        // reads `a.>` as a pattern, which covers more subjects than the right.
+        // A subject that ends in `>` needs a second rights check, as a pattern. As plain text, the subject `a.>` is
+        // covered by a right to `a.*`. But an expectation treats `a.>` as a wildcard, which also matches subjects
+        // outside that right.
         if draft.subject.ends_with('>') {
             rights.check_in_stream(
                 SubjectUse::publish(&self.name, Some(&draft.subject)),
@@ -189,8 +190,8 @@ impl Target {
         Ok(draft)
     }
 
-    /// Applies the subject transform. Also removes a status code from the first line of the headers, because a consumer's
-    /// client would take the stored message for the end of its pull.
+    /// Applies the subject transform. Also removes any status code from the first line of the headers. Otherwise a
+    /// client that later receives the message would mistake it for the server's signal that its pull has ended.
     pub(crate) fn transform(&self, draft: &mut Draft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
@@ -289,7 +290,8 @@ impl Target {
                 (400, 10193),
                 "missing sequence for expected last sequence per subject",
             )?;
-            // Require the right for the named subjects, because a failed expectation reveals their newest sequence.
+            // Require the right to publish to the subjects that the expectation names, because a failed expectation
+            // reveals the newest sequence number of those subjects.
             rights.check_in_stream(SubjectUse::publish(&self.name, Some(named)), &self.subjects)?;
         }
         if let Some(offset) = of_subject {
@@ -303,8 +305,8 @@ impl Target {
         draft.rules.expect_id =
             headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
         if draft.rules.expect_id.is_some() {
-            // Require the right for all subjects, because a failed expectation reveals the id of the stream's newest
-            // message.
+            // Require the right to publish to all subjects, because a failed expectation reveals the id of the stream's
+            // newest message.
             rights.check_in_stream(SubjectUse::publish(&self.name, Some(">")), &self.subjects)?;
         }
         Ok(())
@@ -332,7 +334,8 @@ impl Target {
         }
     }
 
-    /// Returns what the header `Nats-Rollup` of a message to `subject` deletes.
+    /// Parses `kind`, the value of the `Nats-Rollup` header on a message to `subject`. The result says which earlier
+    /// messages the rollup deletes.
     fn rollup(&self, kind: &str, subject: &str, rights: &Rights) -> Result<Rollup, ApiError> {
         require(
             self.config.allow_rollup_hdrs,

@@ -1,7 +1,7 @@
 //! Keeps a list of the calls to the disk that have not returned, so that a node notices a disk that hangs.
 //!
-//! A thread cannot time out its own system call, so another task watches this list. The list has no times. The watcher notes
-//! when it first saw each call, by a clock that stops while the process does not run.
+//! A thread cannot time out its own system call, so another task watches this list. The list stores no timestamps. The
+//! watcher notes when it first saw each call, by a clock that stops while the process does not run.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use wiber_storage::{Disk, DiskFile, DiskSize};
 pub(crate) struct Call {
     /// A serial number that identifies the call within this process.
     pub number: u64,
-    /// How much the call has to read or write.
+    /// The number of bytes that the call has to read or write.
     pub bytes: u64,
 }
 

@@ -51,11 +51,11 @@ const INSTALLED_BYTES_PER_S: u64 = 2 << 20;
 
 /// Decides whether a message of the engine may be sent to a peer.
 pub(crate) trait PeerCheck: Send + Sync + 'static {
-    /// Waits until this node may send messages of the Raft engine to `peer`. Returns an error if it must not lead the
-    /// peer. The caller must limit the wait.
+    /// Waits until this node may send messages of the Raft engine to `peer`. Returns an error if this node must not act
+    /// as the leader of `peer`. The caller must limit the wait.
     fn admit(&self, link: &Link, peer: RaftId) -> impl Future<Output = Result<(), LinkError>> + Send;
 
-    /// Returns why no message of the Raft engine may pass between this node and `peer`.
+    /// Returns the reason if Raft messages between this node and `peer` are blocked, or `None` if they are allowed.
     fn refusal(&self, peer: RaftId) -> Option<String>;
 
     /// Returns an error text if this node lacks a committed entry, and therefore must not become the leader.
@@ -87,7 +87,7 @@ pub(crate) struct Network<C> {
     pub candidacy: Arc<Candidacy>,
     /// While set, nothing but a transfer of leadership is sent, see [`crate::cluster::hung_disk`].
     pub is_muted: Arc<AtomicBool>,
-    /// See [`crate::timings::Timings::append`].
+    /// The timeout for the answer to an append, see [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct Peer<C> {
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
     is_heartbeat: bool,
-    /// The snapshot that is being sent, with its last entry. It is kept for further attempts.
+    /// The snapshot that is being sent, as `(last log entry that it covers, bytes)`. It is cached for retries.
     snapshot: Option<(Option<LogId>, Bytes)>,
 }
 

@@ -1,7 +1,8 @@
 //! Lets a connection read its own writes on a follower, which learns the result of a write before it applies the write.
 //!
-//! A message is identified by its Lamport time, because the offsets of a topic can begin at 1 again. The results of
-//! other writes contain no log position. After such a write, the next read asks the leader for its read index.
+//! After a publish, reads wait until the node has applied the message's Lamport time. The offset would not do, because
+//! a topic's offsets can restart at 1. The results of other writes contain no log position, so the next read asks the
+//! leader for its read index.
 
 use parking_lot::Mutex;
 use tokio::time::timeout;

@@ -17,12 +17,12 @@ use super::{cursor::Page, fetch::FetchError};
 /// hundred entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// Cached lines are dropped when they are this many entries behind the lines being added. Otherwise, on a node with few
-/// subscribers, unused lines would pile up for hours.
+/// The cached lines of a log entry are dropped once the entry being cached is this many entries newer. Otherwise, on a
+/// node with few subscribers, unused lines would pile up for hours.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
-/// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
-/// choose its lines by the current state.
+/// The formatted lines of one log entry's records, for a topic or a pattern. Deleted records are included, so each
+/// subscriber must check the current state and skip them.
 #[derive(Debug)]
 pub(super) struct Lines {
     pub log_id: LogId,
@@ -90,7 +90,7 @@ pub struct Renderer {
     /// The number of this wire format. It is part of the cache key, because all renderers share one cache.
     form: usize,
     cache: Arc<Mutex<CachedLines>>,
-    /// The newest page of a topic, for the next subscriber at the same position.
+    /// The page that was formatted last. It is cached for the next subscriber at the same position of the same topic.
     pub(super) newest: Mutex<Option<SharedPage>>,
 }
 

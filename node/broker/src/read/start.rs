@@ -31,14 +31,15 @@ pub enum StartError {
 /// Where a subscription to new records starts.
 struct FirstNew {
     offset: u64,
-    /// Whether this node has not yet applied all committed entries. Their records would be mistaken for new ones.
+    /// Whether this node has not yet applied all committed entries. If so, the subscription would deliver the records
+    /// of the missing entries as if they were new.
     is_behind: bool,
 }
 
 impl Replica {
     /// Starts to follow one topic, or all topics that match a pattern. If `kept` is true, a pattern skips records that
-    /// retention has deleted, instead of failing. `own` are the client's earlier writes, which do not count as new.
-    /// `keys` applies only to a single topic.
+    /// retention has deleted, instead of failing. `own` tracks the client's earlier writes, which a subscription to new
+    /// records must skip. `keys` applies only to a single topic.
     pub(crate) async fn follow(
         self: &Arc<Self>,
         name: &str,
@@ -75,7 +76,8 @@ impl Replica {
         Ok(self.cursor(Followed::Pattern(PatternCursor::new(self, pattern, place?))))
     }
 
-    /// Starts with the topic's table, or resumes it at the offset `from`, and then follows the topic.
+    /// Returns a cursor that first delivers the topic's table (the newest record of each key), and then new records.
+    /// `from` is the offset at which to resume a partly delivered table.
     pub(crate) async fn follow_table(
         self: &Arc<Self>,
         topic: &str,
@@ -91,8 +93,8 @@ impl Replica {
         Ok(self.cursor(Followed::Topic(cursor)))
     }
 
-    /// Follows the new records of a topic, and never refuses. On a node that is behind, the client may also get older
-    /// records.
+    /// Returns a cursor over the new records of a topic, even if this node is behind. In that case the cursor may also
+    /// return older records.
     pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.first_new(topic, own).await.offset;
         self.cursor(Followed::Topic(TopicCursor::new(

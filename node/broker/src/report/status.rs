@@ -57,9 +57,9 @@ use crate::{
 /// The parts of the node from which the `/status` document is built.
 pub(crate) struct StatusBoard {
     pub commit: &'static str,
-    /// Warnings from the start of the process.
+    /// The warnings that were raised while the process started.
     pub warnings: Vec<String>,
-    /// Warnings that come and go, by name.
+    /// The current text of each temporary warning, by the warning's name. `None` means that the warning is not shown.
     pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
     pub checked_expressions: CheckedExpressions,
     pub disk: Mutex<Measured>,
@@ -224,8 +224,8 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Warn on followers too, because the leader may not know that the backup is missing. A node that runs an older
-        // release is not told so when it joins the cluster.
+        // Warn on followers too, because the leader may not know that the backup is missing. That happens if the leader
+        // joined the cluster while it ran an older release, which does not receive this information.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),

@@ -41,13 +41,14 @@ use crate::{
     timings::Timings,
 };
 
-/// The refusal of a node whose disk hangs. Its peers compare the text, so it must not change.
+/// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
+/// change.
 pub(crate) const DISK_HANGS: &str = "the disk hangs";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
 /// The number of latest round trips that a link keeps.
 const RTT_SAMPLES: usize = 16;
-/// After this time without a new round trip, the earlier ones say nothing about the peer any more.
+/// The round-trip samples count as stale if no new one has arrived for this long.
 const RTT_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// The parts of this node that its outgoing connections use.
@@ -57,8 +58,8 @@ pub(crate) struct Local {
     /// A random number that identifies this process. It reveals two processes with the same Raft id, see
     /// [`Hello::run`].
     pub run: u64,
-    /// Why another member refuses to work with this process: it uses a copy of a data folder that is in use. The node
-    /// then stops.
+    /// Set to the reason when another member rejects this process for running on a copy of another running node's data
+    /// folder. This node then stops.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
     /// The newest log format that this node accepts.
@@ -232,7 +233,7 @@ impl Link {
         self.shared.connected.lock().clone()
     }
 
-    /// Returns where the peer is connected, or else its last known address.
+    /// Returns the peer's address on the current connection. Without a connection, returns its last known address.
     pub(crate) fn address(&self) -> Member {
         self.connected_to()
             .unwrap_or_else(|| self.shared.stored.lock().clone())

@@ -80,9 +80,9 @@ impl Links {
         })
     }
 
-    /// Closes the unused links to all nodes whose names `is_needed` rejects. A link in use stays, so that there are
-    /// never two links to one node. With two links, the logs would be compared on one link, while the engine waits for
-    /// a comparison on the other.
+    /// Closes each link whose node is not needed according to `is_needed`. A link that is still in use stays open, so
+    /// that a second link to the same node is never created. With two links, the logs could be compared on one link
+    /// while the Raft engine waits for that comparison on the other.
     pub(crate) fn keep(&self, is_needed: impl Fn(&str) -> bool) {
         let mut links = self.by_name.lock();
         links.retain(|name, link| is_needed(name) || link.is_shared());

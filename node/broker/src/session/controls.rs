@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-/// The requests of a continuous backup get an audit line this often.
+/// A continuous backup sends many requests, so they are written to the audit log only once per this period.
 const AUDIT_PERIOD: Duration = Duration::from_hours(1);
 
 /// The controls of a node, for a user who may operate the cluster.
@@ -121,7 +121,7 @@ impl Session {
 }
 
 impl Controls {
-    /// Returns the functions that change the members. Fails with the reason if this node is out of service.
+    /// Returns the handle for changing the cluster's membership. Fails with the reason if this node is out of service.
     pub fn members(&self) -> Result<&Operator, Unavailable> {
         match self.0.check_serving() {
             Err(out @ Unavailable::OutOfService(_)) => Err(out),
@@ -131,7 +131,7 @@ impl Controls {
 
     /// Enables fault injection, if `key` equals the key in this process's environment.
     pub fn allow_faults(&self, key: &str) -> Result<(), FaultError> {
-        // Compare the hashes instead of the keys, because that comparison takes constant time.
+        // Compare the keys by their hashes, because comparing two `blake3` hashes takes constant time.
         let is_right =
             |own: String| !own.is_empty() && blake3::hash(own.as_bytes()) == blake3::hash(key.as_bytes());
         if !std::env::var(FAULTS_KEY_VARIABLE).is_ok_and(is_right) {

@@ -1,4 +1,4 @@
-//! Queues, and what people do with jobs: list, run and cancel them, and steer their lanes.
+//! A session's operations on queues: list, run and cancel jobs, and manage lanes.
 
 use wiber_protocol::{
     jobs::{
@@ -49,10 +49,9 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // Return without a commit if the declaration changes no setting. There is one exception. The queue also
-            // stores the values that application code last declared, and `has_news` means that this declaration differs
-            // from them. The new values affect later declarations, so commit them, but only for a user who may manage
-            // the queue.
+            // A declaration that changes no setting normally needs no commit. But the queue also remembers what
+            // application code last declared, because that affects later declarations. If this declaration differs from
+            // the remembered one (`has_news`), commit it, provided that the user may manage the queue.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {

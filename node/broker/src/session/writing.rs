@@ -71,7 +71,7 @@ pub struct Message {
     headers: Vec<(String, String)>,
     expect: Option<u64>,
     options: PublishOptions,
-    /// Set for a job.
+    /// The job's options. `None` if the message is not a job.
     job_op: Option<Box<JobOp>>,
     body_bytes: usize,
     body: Bytes,
@@ -201,10 +201,10 @@ impl Writer {
         self.add_message(message, false, None);
     }
 
-    /// Adds messages that are stored all together or not at all, and with them the acknowledgement `finish`.
+    /// Adds `messages` as one atomic batch. If `finish` is given, that job's acknowledgement is part of the batch.
     ///
     /// # Panics
-    /// If there is no message.
+    /// If `messages` is empty.
     pub fn publish_all(&mut self, mut finish: Option<Finish>, messages: Vec<Message>) {
         let count = messages.len();
         assert!(count > 0, "a batch has a message");

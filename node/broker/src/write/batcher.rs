@@ -78,8 +78,8 @@ impl Intake {
 }
 
 impl Batcher {
-    /// Adds the submission to the batch. On a full disk, refuses it unless its records may use the reserve and fit into
-    /// it.
+    /// Adds `submission` to the batch. If the disk is full, the submission is refused unless its records may use the
+    /// reserve and the reserve has room for them.
     fn admit(
         &self,
         batch: &mut PendingBatch,
@@ -112,8 +112,8 @@ impl Batcher {
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
-        // Whether the last batch had several submitters or overlapped another batch. Only then does the batcher yield, so
-        // that a lone client is not delayed.
+        // Whether the last batch had several submitters or overlapped another batch. If so, the batcher yields to
+        // collect more submissions. Otherwise it proceeds at once, so that a lone client is not delayed.
         let mut had_company = false;
         // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
         while let Ok(mut slot) = slots.clone().acquire_owned().await {

@@ -51,8 +51,8 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // Wait until a new leader has applied the log. It may not have seen a format switch yet, and would then encode
-        // the records without their senders.
+        // A new leader must first apply the existing log, which may contain a switch to a newer format. If it missed
+        // that switch, it would encode the records in an old format, which drops their senders.
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -130,8 +130,8 @@ impl Batcher {
 }
 
 impl LogFormat {
-    /// Returns the entry with which retention deletes the records up to `last_index`. In log format 1, it also cuts the
-    /// log. In later ones, cleaning does this afterwards.
+    /// Returns the log entry that makes retention delete the records up to the entry `last_index`. In log format 1, the
+    /// returned entry also cuts the log. In later formats, cleaning cuts the log afterwards.
     pub(crate) fn expiry(&self, last_index: u64, clock_ms: u64) -> Proposal {
         if self.is_format_2() {
             return Upkeep::Expire { last_index }.into();

@@ -1,7 +1,8 @@
-//! The rule for what a full disk accepts: each record has a [`Purpose`] for which it may spend the reserve, or none.
+//! Decides which records a full disk accepts. Only a record that has a [`Purpose`] may use the reserve.
 //!
-//! A record has a purpose if it deletes something, or if it is part of working off a *queue*: a topic that deletes what its
-//! consumers have ended. The matches here name every operation, so the compiler asks for the purpose of a new one.
+//! A record has a purpose if it deletes something, or if it helps to work off a *queue*. Here that means any topic that
+//! deletes records once its consumers are done with them. The `match` expressions list every operation, so a new
+//! operation does not compile until its purpose is decided.
 
 use wiber_protocol::{
     group_op::GroupAction,
@@ -125,7 +126,8 @@ pub(crate) fn of_releases(state: &State) -> Option<Purpose> {
 pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<Purpose> {
     let is_queue = state.deletes_consumed(topic);
     let purpose = match action {
-        // Members of any group must be able to leave. That costs little space, because each holder leaves only once.
+        // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each
+        // holder leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
         // Allow declaring a new queue: a worker must declare the queues of its follow-up jobs before it can finish.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {

@@ -251,8 +251,8 @@ impl State {
                 .map(|name| self.records_of(name))
                 .sum(),
         };
-        // Only one restore may begin in each entry, because the ids of its joins are derived from that entry's log
-        // index.
+        // Only one restore may begin in each log entry, because a restore derives the ids of the restored joins from
+        // the entry's index.
         require(
             self.restores
                 .open

@@ -15,8 +15,8 @@ use crate::{
     topic::{Keys, Purge, Work},
 };
 
-/// Maximum number of keys that a wildcard in a rollup or an expected subject may cover. The limit keeps a message quick
-/// to apply.
+/// Maximum number of keys that a wildcard may match, in a rollup or in the subject of an expected-sequence check. The
+/// limit bounds the time to apply one message.
 pub const WILDCARD_KEYS: usize = 1_024;
 /// A rollup up to this size is accepted even if the stream is full. NATS clients purge a key of a key-value bucket with
 /// a small rollup, and that must work in a full bucket.

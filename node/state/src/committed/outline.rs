@@ -1,7 +1,7 @@
-//! Finds single records in a large log entry.
+//! Reads single records from a large log entry without loading the whole entry each time.
 //!
-//! An entry has one checksum, so the first reader needs all of it. That reader can note [`Pieces`] with checksums of their own.
-//! Later readers then need only one piece.
+//! An entry has one checksum, so the first reader must load the whole entry. That reader can divide the entry into
+//! [`Pieces`], and compute a checksum for each. Later readers then load and verify only one piece.
 
 use std::ops::Range;
 
@@ -28,7 +28,7 @@ pub struct Outline {
 
 #[derive(Default)]
 struct Found {
-    /// The position in the batch and the Lamport time of each record.
+    /// `(position in the batch, Lamport time)` for each record of the topic.
     records: Vec<(usize, u64)>,
     /// The pieces, still without their checksums.
     pieces: Vec<Piece>,
@@ -54,8 +54,9 @@ pub struct Pieces {
 }
 
 impl Found {
-    /// Returns a callback that collects the topic's records and pieces in `self`. Call it for every record from the
-    /// start of the piece `first`. Pass the record's Lamport stamp, and its byte range if it belongs to the topic.
+    /// Returns a callback that collects the topic's records and pieces in `self`. Call it once for each record,
+    /// starting with the piece `first`. Its arguments are the record's Lamport stamp and byte range. Pass `None` as the
+    /// range for a record of another topic.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {
@@ -132,7 +133,7 @@ impl Outline {
         })
     }
 
-    /// See [`Skimmed::detach`].
+    /// Copies the batch, so that it keeps no larger buffer alive. Returns the outline's size in memory, in bytes.
     pub fn detach(&mut self) -> usize {
         self.batch.detach()
             + self.found.records.capacity() * size_of::<(usize, u64)>()

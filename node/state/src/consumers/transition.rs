@@ -76,8 +76,8 @@ pub(crate) enum Transition<'a> {
     },
     /// The delivery has reached no worker, so the attempt does not count.
     Unsent,
-    /// The cluster has removed the job's member. The worker may still be running, so the job counts as running and its
-    /// receipt stays valid.
+    /// The member that held the job was removed from the group. The worker may still be running, so the job counts as
+    /// running and its receipt stays valid.
     Orphaned {
         due_ms: u64,
     },
@@ -97,7 +97,8 @@ pub(crate) enum Transition<'a> {
     },
     /// The job has stored its first step.
     Stepped,
-    /// No worker that supports steps has room for the job, see [`Steps::SetAside`]. `Recalled` undoes this.
+    /// The job is set aside, because it needs a worker that supports steps and none has room (see [`Steps::SetAside`]).
+    /// `Recalled` undoes this.
     SetAside,
     Recalled,
     /// The job is no longer isolated.
@@ -132,7 +133,7 @@ pub(crate) enum Transition<'a> {
         letter: u64,
         parks: bool,
     },
-    /// A parked job frees its key. It stays dead.
+    /// A dead job stops blocking (parking) its key. The job stays dead.
     Unparked,
     /// A message has had its last attempt in a NATS consumer without dead letters.
     GivenUp,
@@ -156,8 +157,8 @@ impl Transition<'_> {
         )
     }
 
-    /// Returns whether the job stays with its holder or among its lane's due jobs. All other transitions remove the job
-    /// from both.
+    /// Returns whether this transition leaves the job where it is listed: with its holder, or among its lane's due
+    /// jobs. All other transitions remove the job from those lists.
     pub(crate) fn keeps_place(self) -> bool {
         matches!(
             self,
@@ -184,7 +185,7 @@ impl Transition<'_> {
         }
     }
 
-    /// Changes a job. Returns whether it is still pending.
+    /// Applies this transition to `job`. Returns whether the job is still pending.
     pub(crate) fn change(self, job: &mut Pending) -> bool {
         match self {
             Self::Delivered {

@@ -56,8 +56,8 @@ impl Index {
         }
     }
 
-    /// Finds the first record after the Lamport time `lamport`, and returns its log entry or where to search for it. If
-    /// there is no such record yet, the result is the last entry.
+    /// Finds the first record after the Lamport time `lamport`. Returns the index of its log entry, or the sealed
+    /// segments that the caller must search. If there is no such record yet, the result is the last entry.
     pub fn entry_after(&self, lamport: u64) -> EntryAt {
         if let Some(index) = self.growing.entry_after(lamport) {
             return EntryAt::Here(index);

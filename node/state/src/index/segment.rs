@@ -78,7 +78,7 @@ pub(crate) struct GrowingSegment {
     pub weight: u64,
     /// How many of `bytes` belong to topics without settings, and so count for the cluster's `retention`.
     pub retained_bytes: u64,
-    /// The first log entry that was not cleaned when the segment began.
+    /// The index of the first log entry that cleaning had not yet reached when this segment began.
     pub uncleaned: u64,
     /// Whether the newest entry is a seal, by which the leader ends the segment early.
     pub is_ended: bool,
@@ -88,7 +88,7 @@ pub(crate) struct GrowingSegment {
     pub recent: Recent,
     /// For each log entry, the Lamport time of the last record before the entry.
     lamport_before: Vec<u64>,
-    /// The records without an offset: the log index of the entry, and the position in the batch.
+    /// `(log index, position in the batch)` for each record that was given no offset.
     rejected: Vec<(u64, u32)>,
 }
 
@@ -267,7 +267,7 @@ impl Tables {
         self.first_index
     }
 
-    /// Returns the rows of `runs`, without those beyond the end of the table.
+    /// Converts a `RunRange` to row numbers, clamping its end to the table's length.
     fn rows(&self, runs: RunRange) -> Range<usize> {
         runs.first as usize..self.run_count.min(runs.first as usize + runs.count as usize)
     }

@@ -12,7 +12,8 @@ use super::card::Slot;
 
 /// The index is split into this many hash tables, so that resizing one table takes little time.
 const TABLES: usize = 256;
-/// The number of bits that an entry has for the slot. They cover 2^39 jobs, counted from the queue's first card.
+/// The number of bits in which a hash table entry stores the card's slot. That is enough for 2^39 jobs, counted from
+/// the queue's first card.
 const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
@@ -56,8 +57,8 @@ impl Finder {
         }
     }
 
-    /// Returns the slots whose cards may have `name`. `first` is the queue's lowest slot number, which supplies the
-    /// high bits that an entry omits.
+    /// Returns the slots of the cards that may be named `name`. An entry stores only the low bits of a slot. The high
+    /// bits are restored from `first`, the queue's lowest slot number.
     pub(super) fn candidates(&self, name: impl Hash, first: u64) -> impl Iterator<Item = Slot> {
         let ((at, sought), base) = (self.entry(name, Slot::Offset(0)), Slot::Offset(first).serial());
         let entries = self

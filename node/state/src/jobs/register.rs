@@ -27,7 +27,8 @@ pub(crate) struct Register {
     /// The last purge of the whole queue, as `(offset, clock_ms)`. The purge deleted the jobs below `offset`, at the
     /// time `clock_ms` of the replicated clock.
     pub purged: (u64, u64),
-    /// The last early removal of an ended job: `(time by the replicated clock, milliseconds since the job's end)`.
+    /// The last time that an ended job was removed earlier than the queue's settings say, as
+    /// `(time by the replicated clock, milliseconds since the job's end)`.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
     /// Whether the cards are still being restored from a backup. Meanwhile, lookups and cleanup ignore them.
@@ -35,8 +36,8 @@ pub(crate) struct Register {
     /// The queue's settings as application code last declared them. An operator may have changed them since.
     pub code: Arc<QueueChanges>,
 
-    /// The range of slots `(first, exclusive end)` whose cards may be outdated. Later entries check them against the
-    /// topic and the group.
+    /// The slots whose cards may be outdated, as `(first, exclusive end)`. While it applies later entries, the state
+    /// checks these cards against the topic and the group.
     pub unreviewed: Option<(Slot, Slot)>,
     /// Delayed messages that predate the register get their cards one by one, in the order of their ids. This is the
     /// last id handled, or `None` when all are done.

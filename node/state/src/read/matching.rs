@@ -34,13 +34,14 @@ pub enum Matching {
     },
     /// The next matching records may be in this chunk, and in no earlier one.
     InChunk(ChunkPlace),
-    /// Too many topics may match. The caller must read the log entries `first..=last` to find out.
+    /// The pattern has too many candidate topics to use the index. The caller must read the log entries `first..=last`
+    /// to find the matching records.
     Unindexed { first: u64, last: u64 },
 }
 
 impl State {
-    /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. The records may be
-    /// deleted.
+    /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. An entry may be
+    /// returned although its matching records are already deleted.
     pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> Matching {
         if let Some(chunk) = self.next_matching_chunk(pattern, from) {
             return Matching::InChunk(chunk);

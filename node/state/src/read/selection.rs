@@ -1,5 +1,5 @@
-//! Chooses the records of a read. The choice is made under one lock of the state, so it shows one moment of the topic,
-//! even if records are replaced while they are read from the log.
+//! Chooses the records that a read returns. The state stays locked during the choice, so the read is a consistent
+//! snapshot of the topic, even if records are replaced while they are fetched from the log.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -45,7 +45,7 @@ pub struct Query<'a> {
     pub created_index: Option<u64>,
 }
 
-/// The selected records that are not read yet, and the topic's positions when they were selected.
+/// The selected records that are not read yet, and the topic's start and end offsets at the time of the selection.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     pub log_start_offset: u64,
@@ -87,7 +87,7 @@ impl Selection {
         self.unread.is_empty()
     }
 
-    /// Returns the first unread offsets that are known to be consecutive.
+    /// Returns the first range of consecutive offsets that is not read yet.
     pub fn front(&self) -> Option<Range<u64>> {
         self.unread.front().map(|stored| stored.offsets.clone())
     }
@@ -131,8 +131,9 @@ impl Selection {
         needed.extend(positions.next());
         while let Some(position) = positions.next() {
             let first = position.base_offset;
-            // The last position has no successor to show where its records end, so assume that it has one record. If
-            // this drops a needed entry, the next lookup starts with that entry.
+            // An entry's records end where those of the next position begin. The last position has no next one, so
+            // assume that its entry has one record. If a needed entry is dropped because of that, the next lookup
+            // starts there.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
             if self

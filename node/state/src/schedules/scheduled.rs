@@ -1,4 +1,4 @@
-//! One schedule with its runs, and its form in checkpoints.
+//! One schedule with its runs, and its encoding in checkpoints. The fields are encoded in this order:
 //!
 //! ```text
 //! scheduled = [0 · owner · is_paused · awaits_group · runs] · schedule · revision · plan · last_run · last_offset · counts
@@ -20,14 +20,14 @@ use wiber_protocol::{
 
 const WITH_RUNS: u8 = 0;
 
-/// A schedule, and what it has done.
+/// A schedule, with its planned runs and the history of its past runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scheduled {
     pub schedule: Arc<Schedule>,
     /// The index of the log entry that last changed, replanned, paused or resumed the schedule.
     pub revision: u64,
     pub plan: Plan,
-    /// When the last run was due, and what became of it.
+    /// `(due time, publish outcome)` of the last run.
     pub last_run: Option<(i64, PublishOutcome)>,
     /// The offset of the newest stored run. It is reset when the schedule moves to another topic.
     pub last_offset: Option<u64>,
@@ -37,7 +37,7 @@ pub struct Scheduled {
     pub is_paused: bool,
     /// Whether a restore has paused the schedule. If so, resuming a group of the topic also resumes the schedule.
     pub awaits_group: bool,
-    /// The last runs in the current topic, oldest first. Empty before log format 5.
+    /// The schedule's most recent runs that went to its current topic, oldest first. Empty before log format 5.
     pub runs: Vec<PastRun>,
 }
 
@@ -82,7 +82,7 @@ impl PastRun {
         run_outcome(self.outcome)
     }
 
-    /// Returns `None` unless the run was stored.
+    /// Returns the offset of the run's record, or `None` if the run was not stored.
     pub fn offset(&self) -> Option<u64> {
         match self.outcome {
             PublishOutcome::Published { offset, .. } => Some(offset),

@@ -1,4 +1,5 @@
-//! The encoding of the changes to a table. All numbers are varints.
+//! The encoding of the changes to a table. All numbers are varints. Below, `·` separates consecutive fields, `|`
+//! separates alternatives, and `{ x }*` repeats `x` as often as the preceding `count` says.
 //!
 //! ```text
 //! table = sweep_offset option · count · { removed offset }* · count · { row }*
@@ -8,7 +9,8 @@
 //! key = 0 | 1 · text | 2 + n               none, a text, or the text number n of this table
 //! ```
 //!
-//! Only log format 3 has light rows, and only they use the short forms. Only log format 5 has terms.
+//! Light rows (`Row::is_light`) exist from log format 3 on. Only they use the two short forms: the row that begins with
+//! 0, and the key `2 + n`. `terms` (a job's `DeliveryTerms`) exist from log format 5 on.
 
 use std::collections::HashMap;
 

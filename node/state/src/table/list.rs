@@ -183,7 +183,8 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
             .map(|item| (number, slot, item))
     }
 
-    /// Returns the partition point of `key` as `(page number, slot)`: exactly the items before it have lower keys.
+    /// Returns `(page number, slot)` of the position where `key` is or would be inserted. All items before that
+    /// position have lower keys.
     fn place(&self, key: u64) -> (usize, usize) {
         if self.tail.front().is_some_and(|item| item[0] < key) {
             return (self.pages.len(), self.tail.partition_point(|item| item[0] < key));

@@ -8,15 +8,16 @@ use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
 use crate::{DeliveryTerms, Invariant, Row, Table, extent::Run, mutant};
 
-/// A span covers at most 1/1024 of each bound. So bounds are enforced to about a thousandth, and a full topic needs
-/// about a thousand spans whatever its size.
+/// One span of records covers at most 1/1024 of each of the topic's limits. So a limit is enforced with a precision of
+/// about 0.1%, and a full topic of any size needs about a thousand spans.
 const SPANS_PER_BOUND: u64 = 1_024;
 /// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer never
 /// sees that the key was deleted.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
-/// ([`Topic::due_ms`]), so the rest is spread over the next log entries and does not stop the node.
+/// Maximum number of records or spans that one publish or change of settings deletes. If more must go, the topic
+/// becomes due at once ([`Topic::due_ms`]), and the next log entries continue the deletion. So a large deletion does
+/// not stall the node.
 const STEPS_AT_ONCE: u64 = 256;
 const FEWEST_STEPS: u64 = 2;
 
@@ -37,8 +38,8 @@ pub(crate) struct Arrival {
     pub is_out_of_work: bool,
     /// For a tombstone: whether the caller itself deletes the older records with the same key.
     pub sweeps_key: bool,
-    /// Whether the record's row is light. Light rows with the same key count only once for the limit of tracked records
-    /// (see [`Row::is_light`]).
+    /// Whether to store the record as a *light* row (see [`Row::is_light`]). All light rows of one key together count
+    /// as one towards the limit of tracked records.
     pub is_light: bool,
     /// For an imported record, its age on the source server.
     pub age_ms: u64,
@@ -215,8 +216,8 @@ impl Topic {
     }
 
     /// Deletes the oldest row, or records of the oldest span, to meet the bounds. Returns false if the bounds are
-    /// already met. Also returns false while a sweep enforces a lowered `keep_per_key`, because that sweep may delete
-    /// enough records.
+    /// already met. Also does nothing and returns false while old values of keys are being deleted because
+    /// `keep_per_key` was lowered. That sweep may free enough room by itself.
     fn discard_oldest(&mut self) -> bool {
         let Some((records, bytes)) = self.excess().filter(|_| !self.is_sweeping()) else {
             return false;

@@ -1,5 +1,7 @@
-//! Deletes consumers that are unused for their `inactive_threshold`. This node deletes a local consumer itself. `apply`
-//! deletes a replicated consumer, so each node that has clients of the consumer regularly marks it as used.
+//! Deletes NATS consumers that stay unused for their `inactive_threshold`.
+//!
+//! A local consumer is deleted directly by this node. A replicated consumer is deleted by `apply`, which cannot see
+//! clients. So each node that has clients of the consumer regularly marks it as used.
 
 use std::{sync::Arc, time::Duration};
 

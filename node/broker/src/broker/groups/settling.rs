@@ -16,7 +16,8 @@ use crate::{
     replica::Replica,
 };
 
-/// A request for all dead letters begins no further step after this time. Its client then sends the next request.
+/// The time budget of one request to redrive or drop all dead letters. After this time the request starts no further
+/// commit, and the client sends another request for the rest.
 const REQUEST_TIME: Duration = Duration::from_millis(500);
 
 /// The state of one request to redrive or drop dead letters.
@@ -138,8 +139,8 @@ impl Settling<'_> {
                 let is_last = parked.len() < STEP_LETTERS;
                 self.commit(parked).await?;
                 if is_last {
-                    // Settling given-up messages needs log format 4. Skip them in an older format, so that this request
-                    // does not trigger a switch.
+                    // Messages that a NATS consumer has given up can be redriven or dropped only from log format 4 on.
+                    // Skip them in an older format, so that this request does not switch the log's format.
                     if self.replica.log_format.current() >= 4 {
                         self.given_up(None).await?;
                     }

@@ -21,13 +21,13 @@ use crate::{
     rpc::link::Link,
 };
 
-/// The interval of the comparisons on an open connection. Each one is a single small request.
+/// How often the logs are compared while a peer is connected. Each comparison is a single small request.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed comparison, for example because the other node is still starting.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between two attempts to find out which of the conflicting logs a majority has.
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of questions that look for the first difference. Four are enough for 2^32 entries.
+/// Maximum number of requests to a peer in the search for the first differing entry. Four are enough for 2^32 entries.
 const MAX_ROUNDS: usize = 8;
 
 /// Compares this node's committed log with those of all other members until the engine stops.
@@ -188,7 +188,8 @@ struct Answer {
     committed: Option<LogId>,
     /// The entries that could be compared.
     compared: Vec<Compared>,
-    /// Whether the result also covers all earlier entries, because the hashes of both logs start at the same entry.
+    /// Whether the comparison also vouches for all earlier entries. It does if both nodes' running hashes start at the
+    /// same entry.
     covers_all: bool,
 }
 

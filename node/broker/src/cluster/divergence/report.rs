@@ -26,7 +26,7 @@ impl Histories {
     }
 }
 
-/// Describes a conflict for a node that has the history of a majority.
+/// Describes a conflict from the view of a node whose committed log agrees with a majority.
 pub(super) fn of_majority(histories: &Histories, conflict: &Conflict) -> String {
     format!(
         "{} committed other entries than this node and a majority, from entry {} on: nothing is sent to or accepted \
@@ -94,7 +94,8 @@ async fn committed_messages(replica: &Replica, from: u64) -> String {
     let (mut count, mut shown) = (0, Vec::new());
     let total = topics.len();
     for (at, (topic, last)) in topics.into_iter().enumerate() {
-        // If the log cannot be read, the report names too many messages of this topic rather than too few.
+        // If the log cannot be read, count the topic from offset 1. The report should overstate the affected messages
+        // rather than understate them.
         let first = replica.first_above(&topic, 0, from.saturating_sub(1)).await;
         let first = first.unwrap_or(1).min(last + 1);
         count += replica

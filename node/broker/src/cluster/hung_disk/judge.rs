@@ -7,7 +7,8 @@ use crate::platform::disk_calls::Call;
 
 /// After this time without a flush, the node tests the disk with an extra flush, called a probe.
 pub(super) const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// A single disk call may take this many times as long as a flush, because reads and the index compete for a busy disk.
+/// The time limit of a single disk call, as a multiple of the time limit of a flush. Calls get longer, because reads
+/// and index writes compete for a busy disk.
 const LIMITS_PER_CALL: u32 = 2;
 /// The slowest accepted throughput. A call's timeout grows by its size divided by this rate.
 const SLOWEST_BYTES_PER_S: u64 = 4 << 20;

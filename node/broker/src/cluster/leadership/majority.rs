@@ -1,8 +1,8 @@
 //! Sends the leader's heartbeats, and watches whether a majority answers.
 //!
 //! A leader without a majority accepts no records, but it stays the leader until it hears of another one. If it still
-//! reaches a minority, it is in the way: the voters that hear its heartbeats elect nobody else, even if they are needed
-//! for a majority with the others. So such a leader pauses its heartbeats from time to time.
+//! reaches a minority, it can block an election. Voters that hear its heartbeats vote for nobody else, and the other
+//! nodes may need those votes for a majority. So such a leader pauses its heartbeats from time to time.
 //!
 //! The Raft engine can do this itself (`quorum_loss_probe_interval`), but it would start as soon as the lease is over.
 //! Then a leader that was only busy for a moment would lose its leadership.
@@ -16,11 +16,11 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{replica::Replica, rpc::names::Names};
 
-/// The loss of the majority is reported after this many heartbeats without a lease.
+/// A leader reports that it has lost the majority once its lease has been expired for this many heartbeat intervals.
 const REPORTED_AFTER_HEARTBEATS: u32 = 2;
-/// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The other voters first
-/// wait for the end of the lease, then for an election timeout, and need time for the election. A voter with a shorter
-/// log tries in vain first.
+/// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The pause must cover the
+/// leader's lease, an election timeout and the election itself. It also allows for one failed election, started by a
+/// voter whose log is too short.
 const PAUSE_TIMEOUTS: u32 = 4;
 
 /// Which voters have answered this leader within its lease.

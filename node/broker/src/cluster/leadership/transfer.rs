@@ -5,8 +5,8 @@ use wiber_protocol::ids::RaftId;
 use crate::{replica::Replica, rpc::names::Names};
 
 /// Hands leadership over to the available voter with the longest log, and waits until another node leads. Does
-/// nothing if this node does not lead, or if no available voter has all committed entries. Without them, a node cannot
-/// be elected.
+/// nothing if this node does not lead, or if no available voter has all committed entries. A node that lacks a
+/// committed entry cannot be elected.
 pub(crate) async fn hand_over(replica: &Replica, names: &Names) {
     hand_over_among(replica, names, |_| true).await;
 }

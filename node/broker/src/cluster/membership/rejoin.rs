@@ -1,8 +1,8 @@
 //! Keeps this node a member: repeats its request to join until it is a voter, and notices when it was removed.
 //!
 //! One request is not always enough, because the leader that accepted it may fail before the join is complete. A removed
-//! node does not receive the log entry that removes it. So a voter that hears no leader asks, too. If the leader refuses,
-//! the node goes out of service until a leader contacts it again.
+//! node does not receive the log entry that removes it. So a voter that hears no leader also asks to join. If the
+//! leader refuses, the node goes out of service until a leader contacts it again.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -15,8 +15,8 @@ use crate::{
 
 /// The pause between two join requests.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A leader without a majority sends a join request after this time. If it was removed meanwhile, no other node tells
-/// it of a newer term.
+/// A leader that has had no majority for this long sends a join request, to find out whether it is still a member. If
+/// it was removed, no other node contacts it, so it would never learn of the newer term.
 const DESERTED_AFTER: Duration = Duration::from_secs(5);
 
 /// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns

@@ -1,11 +1,11 @@
 //! Decides which entries a follower accepts on a full disk.
 //!
 //! The follower refuses new records, but spends its reserved disk space on entries without records: a membership change,
-//! a retention decision, or the first entry of a leader's term. Without them, strong reads would fail, and retention could
-//! not free disk space. A log has no gaps, so the follower also needs the records before such an entry.
+//! a retention decision, or the first entry of a leader's term. Without those entries, strong reads would fail, and
+//! retention could not free disk space. A log has no gaps, so the follower also needs the records before such an entry.
 //!
 //! The chunks that cleaning writes count as records. While the leader itself refuses new records,
-//! [`crate::write::disk_space`] allows more.
+//! [`crate::write::disk_space`] lets the follower accept more kinds of entries.
 
 use wiber_protocol::{
     entry::{Entry, EntryKind},
@@ -15,10 +15,10 @@ use wiber_protocol::{
 };
 use wiber_storage::UNFLUSHED_BYTES;
 
-/// One append may use the reserved disk space divided by this number.
+/// One append may use at most `1 / RESERVE_DIVISOR` of the remaining reserve.
 const RESERVE_DIVISOR: u64 = 4;
-/// Appends up to this size need no reserved space, because truncating the log frees the reserve. Such an append usually
-/// fits into the file's last block. Otherwise the log's writer waits for free space.
+/// An append up to this size is accepted even if no reserved space is left, as happens after the log was truncated.
+/// Such an append usually fits into the file's last block. If it does not, the log's writer waits for free space.
 const SMALL_APPEND_BYTES: u64 = 256;
 /// Uncommitted records from earlier terms are accepted only while this much reserved space is left.
 const MIN_SPARE_BYTES: u64 = 2 * UNFLUSHED_BYTES;
@@ -39,7 +39,8 @@ pub(super) fn accepted_entries(
     let (mut accepted, mut new_bytes) = (0, 0);
     for (before, bytes) in append.entries.iter().enumerate() {
         let Ok(entry) = Entry::decode(bytes.clone()) else {
-            // The caller decodes the invalid entry again and reports the error.
+            // Accept the whole append if an entry cannot be decoded. The caller then decodes that entry again and
+            // reports the error.
             return append.entries.len();
         };
         let is_stored = is_stored(entry.log_id);

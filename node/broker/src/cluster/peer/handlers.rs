@@ -256,8 +256,8 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
         }
     };
     let reserved = reserve().await;
-    // If there was no room, try again with space borrowed from the disk reserve. But leave an intact reserve alone if
-    // it is too small for the snapshot anyway, because other programs could take the released space.
+    // If there was no room, try again with space borrowed from the reserve. Do not borrow if the reserve is intact but
+    // too small for the snapshot: releasing it would not help, and other programs could take the space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;
@@ -274,7 +274,7 @@ async fn other_process(replica: &Replica, hello: &Hello) -> Option<Member> {
     if known.raft_id != hello.raft_id || known.run == hello.run {
         return None;
     }
-    // Ask the known process whether it still runs, because it may have ended a moment ago.
+    // Check that the process to which this node is already connected still runs. It may have ended a moment ago.
     let asked = Request::Hello(replica.links.hello());
     match link.call(asked, None, HELLO_TIMEOUT).await {
         Ok(Response::Hello(answer)) if answer.run == known.run => Some(connected.address.clone()),

@@ -1,4 +1,5 @@
-//! Asks other nodes for their copies of damaged log entries, and answers their questions.
+//! Asks other nodes for intact copies of this node's damaged log entries, and serves the same requests from other
+//! nodes.
 
 use std::{ops::Range, path::PathBuf, sync::Arc};
 
@@ -29,14 +30,14 @@ pub(super) struct Answers {
     pub(super) has_older: bool,
     /// Whether a leader has answered. It has all committed entries.
     pub(super) has_leader: bool,
-    /// The newest entry of all nodes that have answered.
+    /// The newest log entry that any of the answering nodes has.
     pub(super) last: Option<LogId>,
     /// The name of the node whose log ends with `last`.
     pub(super) longest: Option<String>,
 }
 
 impl Answers {
-    /// Says what an operator can do for a running node.
+    /// Returns advice for the operator of a running node that has found no copy of its damaged entries.
     pub(super) fn way_out(&self) -> String {
         if self.silent.is_empty() {
             return "no other node can send a copy. Restart this node, which then says how to go on"

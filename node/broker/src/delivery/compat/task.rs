@@ -34,8 +34,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// Each active group on the node makes the pause between two checks of the log this much longer. This limits the total
-/// number of checks.
+/// The pause between two checks of the log grows by this much for each active group on the node. This bounds the rate
+/// of checks over all groups.
 const PAUSE_PER_COORDINATOR: Duration = Duration::from_micros(20);
 /// Minimum pause between two checks of the log.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
@@ -59,8 +59,8 @@ pub(super) struct Task {
     had_members: bool,
 }
 
-/// A member of the group, and the first and last offset of the deleted records that the member must still be told
-/// about.
+/// The coordinator's state for one member. `skipped` is the `(first, last)` offset of deleted records that the member
+/// has not been told about yet.
 struct MemberSlot {
     member: MemberChannel,
     skipped: Option<(u64, u64)>,
@@ -146,8 +146,8 @@ impl Task {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
-            // End only when no plan is in flight, so that the history tells the next coordinator which records were
-            // never sent.
+            // Do not end while a plan is being committed. The plan's result must first reach the group's history, which
+            // tells the next coordinator which records were never sent.
             if self.is_unused() && requests.is_empty() && in_flight.is_none() {
                 return None;
             }

@@ -108,8 +108,8 @@ impl ConsumerConfig {
         !self.deliver_subject.is_empty()
     }
 
-    /// Returns whether the consumer lives only in the memory of one node. Clients configure their ordered consumers and
-    /// watchers like this, and create them again when they are lost.
+    /// Returns whether the consumer lives only in the memory of one node. NATS clients use these settings for ordered
+    /// consumers and watchers, and recreate such a consumer if it is lost.
     pub fn is_local(&self) -> bool {
         self.ack_policy == AckPolicy::None
             && self.mem_storage

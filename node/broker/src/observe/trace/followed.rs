@@ -17,13 +17,13 @@ use super::Trace;
 const FOLLOWED_ENTRIES: usize = 256;
 
 impl Trace {
-    /// Decides whether the next submission of a client is followed.
+    /// Decides whether the next submission of a client is sampled for tracing ("followed").
     pub fn follow_submission(&self) -> bool {
         self.0.permits.follow(self.monotonic_us())
     }
 
-    /// Remembers that the log entry at `index` is followed. Forgets all higher indexes, because appending at `index`
-    /// has replaced those entries.
+    /// Remembers that the log entry at `index` is sampled for tracing. Forgets all higher indexes, because appending at
+    /// `index` has replaced those entries.
     pub(crate) fn follow_entry(&self, index: u64) {
         let mut followed = self.0.followed.lock();
         let earlier = followed.partition_point(|known| *known < index);
@@ -34,19 +34,19 @@ impl Trace {
         followed.push_back(index);
     }
 
-    /// Returns whether any of these entries is followed.
+    /// Returns whether any log entry in `entries` is sampled for tracing.
     pub fn follows(&self, entries: &RangeInclusive<u64>) -> bool {
         let followed = self.0.followed.lock();
         let newest = followed.iter().rfind(|index| *index <= entries.end());
         newest.is_some_and(|index| index >= entries.start())
     }
 
-    /// Like [`Self::allow_local`], but an event of a followed publish has priority.
+    /// Like [`Self::allow_local`], but an event of a publish that is sampled for tracing has priority.
     pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.followed_local(kind, self.monotonic_us())) || self.allow_local(kind)
     }
 
-    /// Like [`Self::sample_rpc`], but an RPC of a followed publish has priority.
+    /// Like [`Self::sample_rpc`], but an RPC for a publish that is sampled for tracing has priority.
     pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
     }

@@ -1,4 +1,5 @@
-//! Faults of time probes. They are datagrams, so a lost one is not sent again.
+//! Injects network faults into the probes that measure the peers' clocks. Probes are datagrams, so a lost probe is not
+//! sent again.
 
 use std::{
     net::SocketAddr,
@@ -25,11 +26,12 @@ use crate::platform::{
 /// Maximum number of delayed datagrams. Further ones are lost.
 const MAX_DELAYED: usize = 1_024;
 
-/// A socket whose sent datagrams are subject to the faults.
+/// A probe socket that applies the injected network faults to the datagrams that it sends.
 pub struct FaultyProbes {
     socket: Arc<dyn ProbeSocket>,
     faults: Faults,
-    /// The sender of the newest request. A node answers each request before it receives the next one.
+    /// The node that sent the most recent probe, and so the destination of the next answer. One value is enough,
+    /// because a node answers each probe before it receives the next.
     asker: AtomicU32,
     delayed: Arc<Semaphore>,
 }

@@ -7,7 +7,8 @@ use super::{PAGE_BYTES, TopicCursor};
 use crate::{read::fetch::FetchError, replica::Replica};
 
 /// Maximum number of records that are selected at once; the selection takes 128 KiB. A larger table is selected in
-/// steps. If a key is overwritten before its step, the client gets it only after `LIVE`.
+/// steps. If a key is overwritten before its step runs, the table omits that key. The client then gets the new value
+/// among the records after the `LIVE` line.
 const SELECTED_RECORDS: u64 = 4_096;
 
 /// The part of a table that is not delivered yet.
@@ -56,7 +57,8 @@ impl TopicCursor {
         self
     }
 
-    /// Returns the next records of the table. At its end, returns none and forgets the table.
+    /// Returns the next records of the table. When the whole table is delivered, returns an empty list and clears
+    /// `self.table`.
     pub(super) async fn table_records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         while let Some(table) = self
             .table

@@ -17,7 +17,7 @@ use crate::{
 
 /// Maximum size of a page, in bytes of record bodies.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-/// The typical size of a job's `RECORD` line beyond the size of the record itself, in bytes.
+/// The typical overhead of a job's `RECORD` line, in bytes: the line's size minus the record's size.
 const LINE_BYTES: usize = 384;
 
 /// The next output for a member's client.
@@ -77,7 +77,7 @@ impl MemberFeed {
         }
     }
 
-    /// Returns whether the last page has a job that was delivered before.
+    /// Returns whether the page that was read last contains a redelivered job.
     pub fn has_redelivered(&self) -> bool {
         self.has_redelivered
     }

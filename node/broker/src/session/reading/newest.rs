@@ -17,7 +17,7 @@ use crate::{
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
 const BACK_STEP: u64 = 1_024;
 
-/// Lines that wait to be sent, and count towards the output budget meanwhile.
+/// Pages of formatted lines that wait to be sent. Each page is charged to the output budget while it waits.
 pub(super) type Pages = VecDeque<(Vec<u8>, Charge)>;
 
 /// Returns the position at which the last `count` records of a topic begin. A large `count` is walked in steps, and the
@@ -106,9 +106,8 @@ async fn read_back(
     }
 }
 
-/// Finds the longest run of whole lines at the end of a text that fits in `max_bytes`, and returns its start position.
-/// `starts` has the start of each line, and `end` is the text's length. With `needs_one`, the last line is included
-/// even if it is too long.
+/// Returns the byte position from which a text's last whole lines fit into `max_bytes`. `starts` has the start of each
+/// line, and `end` is the text's length. With `needs_one`, the last line is included even if it is too long.
 fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
     let fits = starts.partition_point(|start| end - start > max_bytes);
     match starts.get(fits) {

@@ -142,7 +142,8 @@ fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleErr
         cron::for_older_nodes(expression),
         format.obstacle(MOVING_DAYS_FORMAT),
     ) {
-        // A new cluster needs no rewrite, because it switches to the newest log format with its first record.
+        // In a new cluster, the expression need not be rewritten for older nodes: the cluster switches to the newest
+        // log format when it stores its first record.
         (_, None) if format.is_new() => return Ok(()),
         (Some(older), _) => {
             *expression = older;

@@ -9,8 +9,7 @@ use wiber_state::Command;
 
 #[derive(Debug, Default)]
 pub struct Named {
-    /// Consecutive records with the same topic share one item: the topic, and the index after the last of these
-    /// records.
+    /// The records' topics, run-length encoded. Each item is `(topic, index after the run's last record)`.
     topics: Vec<(Arc<str>, usize)>,
     ids: String,
     /// Where each id ends in `ids`, as a byte position.
@@ -19,7 +18,7 @@ pub struct Named {
     special: Vec<(usize, Request)>,
 }
 
-/// A client's request, if it was not a `PUB`.
+/// The kind of client request that produced a record. A plain `PUB` is not represented by a `Request`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Publish,

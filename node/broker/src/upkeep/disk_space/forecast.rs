@@ -7,23 +7,24 @@
 use std::{collections::VecDeque, time::Duration};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(5);
-/// The lengths of the stretches that are checked for steady growth, in samples: from half a minute to an hour.
+/// The forecast looks for steady growth in several windows of recent samples, called *stretches*. These are their
+/// lengths in samples, from half a minute to an hour.
 const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
 /// How far ahead a forecast may look, as a multiple of the time that its samples cover. So an hour of samples can warn
 /// a day ahead.
 const REACH: u64 = 24;
-/// The shortest stretch, in samples (ten minutes), in which the forecast also counts the disk use of other programs.
+/// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
 const OF_OTHERS: usize = 120;
 /// The most nodes that are assumed to share one disk. In stretches shorter than `OF_OTHERS`, the disk's growth is
 /// capped at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
-/// A disk counts as nearly full if its room is below this size and also below a tenth of the disk. This rule applies
+/// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
 /// only while live records take less than half of the disk.
 const LOW_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// The space for further messages.
+    /// The disk space that is still available for new messages.
     pub room_bytes: u64,
     pub live_bytes: u64,
     /// The number of records that were ever deleted.
@@ -44,7 +45,7 @@ impl History {
         self.0.is_empty()
     }
 
-    /// Adds the newest sample of a file system with `size_bytes`.
+    /// Adds the sample `now`, and returns the updated forecast. `size_bytes` is the size of the file system.
     pub(super) fn add(&mut self, now: Sample, size_bytes: u64) -> Forecast {
         if self.0.len() == STRETCHES[STRETCHES.len() - 1] {
             self.0.pop_front();

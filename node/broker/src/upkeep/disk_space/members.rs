@@ -21,7 +21,8 @@ use crate::{
     write::disk_space::{PERIOD, Purpose, UNLIMITED},
 };
 
-/// How often the leader asks for disk reports while the log changes and space is scarce, but no disk is full.
+/// How often the leader asks for disk reports while disk space is scarce. Applies only while the log changes and no
+/// disk is full.
 const SCARCE_PAUSE: Duration = Duration::from_secs(1);
 const PLENTY_PAUSE: Duration = Duration::from_secs(10);
 
@@ -43,12 +44,12 @@ pub(crate) struct Pressure {
     pub is_high: bool,
     /// Whether a queue is blocked because the disk reserve is used up. Cleaning is then worth any cost.
     pub is_starved: bool,
-    /// A full member needs a cut at this entry or later.
+    /// A member with a full disk needs the log to be cut at this entry or later.
     pub cut: Option<u64>,
 }
 
-/// Returns what `member` needs to free its full disk. `None` if the member is not full, or if the live records alone
-/// would fill it.
+/// Returns what `member` needs in order to free space. Returns `None` if its disk is not full, or if the live records
+/// alone would fill that disk.
 fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     let (log, step) = (&replica.disk_space.log, replica.disk_space.smallest_step());
     if !member.is_full() || member.log_bytes < step {
@@ -67,8 +68,8 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     Some(if gets_snapshot(replica, member) {
         Help::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // The log is already cut far enough. Wait until the leader has deleted the cut entries, because until then it
-        // would send those entries instead of the snapshot.
+        // The cut is already far enough, but the leader has not yet deleted the entries before it. Wait, because the
+        // leader would still send those entries instead of the snapshot.
         Help::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         Help::Cut(member.end_index)
@@ -90,10 +91,10 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
 }
 
 /// Returns whether the entries that `member` lacks would use up its reserve. The member should then get a snapshot
-/// instead, for which it needs that reserve.
+/// instead, and keep its reserve for installing that snapshot.
 ///
-/// The reported free space excludes the space set aside for the member's next snapshot. If a majority depends on the
-/// member (`is_needed`), all of the space set aside counts as free too.
+/// The reported free space excludes the space set aside for the member's next snapshot. All of that space is added back
+/// if `is_needed` says that there is no majority without this member.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -111,8 +112,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // With this mutant, report no pressure, as would happen with a large log. In a large log, the fixed reserve
-        // holds under 1% of the entries, which is too little to trigger cleaning.
+        // This mutant reports no pressure, to imitate a large log. There the reserve is less than 1% of the log, so
+        // filling the reserve would not trigger cleaning.
         return Pressure::default();
     }
     let space = &replica.disk_space;
@@ -263,7 +264,8 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
         sizes.sort_unstable();
         sizes.into_iter().nth_back(voters.len() / 2)
     });
-    // While commits still succeed, do not judge by incomplete answers: the silent member may be the one with space.
+    // If a member has not answered and commits still succeed, keep the previous estimate of the majority's free space.
+    // The member that did not answer may be the one that has space.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
         space.note_majority(spare_bytes, spent_before);

@@ -38,8 +38,8 @@ pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &m
     };
     let sample = sample_of(replica, size);
     let is_full = !replica.log.log().has_disk_space();
-    // Restart the forecast in two cases. While the node catches up, the growth is not real. After a full disk, old
-    // samples mean nothing.
+    // Restart the forecast in two cases. While the node catches up, its log grows by copying, which says nothing about
+    // the clients' write rate. Once the disk is full, the earlier samples no longer apply.
     let is_copying = !*replica.caught_up.borrow()
         || !replica.state.read().has_all_records()
         || !replica

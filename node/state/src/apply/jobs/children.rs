@@ -2,8 +2,8 @@
 //! the dead children when their parent is retried. A parent sends its list of children in one or more *pieces*.
 //!
 //! A child is identified by its position in the list, so a parent that runs again does not store it twice. Every job
-//! ends through `set_end` or the removal of its card, and both paths update the parent's join. So no kind of end can
-//! leave a parent asleep.
+//! ends through `set_end` or the removal of its card, and both paths update the parent's join. So the parent is woken
+//! no matter how its children end.
 //!
 //! A parent can have a million children. So work on all children is a *chore*, which is spread over several log
 //! entries.
@@ -33,8 +33,8 @@ fn level_of(card: &Card) -> u8 {
 }
 
 impl State {
-    /// Compares a piece with the stored children, and checks the new children. The piece consists of `known`, the
-    /// hashes of children that are already stored, followed by `messages`.
+    /// Checks one piece of a parent's list of children. The piece starts with `known`, the hashes of children that are
+    /// already stored, which must match those children. `messages` are the new children that follow.
     pub(super) fn plan_piece<'a>(
         &self,
         parent: &Card,
@@ -72,8 +72,8 @@ impl State {
         }
         for child in new {
             let extras = child.extras();
-            // A child must have `is_sole`, so that a duplicate id fails the whole piece. Otherwise the duplicate would
-            // be skipped, and the join would lack that child.
+            // Every child must set `is_sole`, the flag that makes a duplicate id fail the whole piece. Without the
+            // flag, a duplicate would be skipped, and the join would lack that child.
             refuse_if(
                 extras.may_wait() || extras.terms().is_none_or(|terms| !terms.is_sole),
                 StepRefusal::BadChild,
@@ -177,8 +177,8 @@ impl State {
             .take_while(|(_, step)| step.stage != Stage::Value)
         {
             let Some(id) = step.join() else { continue };
-            // Reopen this join only if no later join can have used its results. A later join that began before this
-            // join ended cannot have used them.
+            // Do not reopen this join if a later join may depend on its results. That is possible only if the later
+            // join began after this join ended.
             if later_join_ms < step.end_ms
                 && self
                     .jobs
@@ -256,8 +256,9 @@ impl State {
                     due_ms: self.clock_ms,
                 },
             };
-            // Store the progress only if the join's phase is unchanged. If the parent is in its children's queue,
-            // updating the children may have ended the parent and started a new chore, which must not be overwritten.
+            // Store the chore's progress only if the join's phase is unchanged. A parent can share a queue with its
+            // children, so updating the children may have ended the parent. That starts a new chore, which must not be
+            // overwritten.
             self.jobs.joins.edit(id, |now| {
                 now.chore = if now.phase == join.phase {
                     Some(chore)

@@ -34,8 +34,8 @@ impl State {
         }
     }
 
-    /// Releases a job that waits for an earlier job with the same unique name, if that earlier job has ended during the
-    /// restore.
+    /// A job can be held behind an earlier job with the same unique name. Releases the job in `slot` if that earlier
+    /// job ended during the restore.
     pub(in crate::apply) fn review_hold(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs

@@ -1,6 +1,7 @@
-//! Tells consumers when their dead letters are stored, and protects the dead letters that pending jobs still need. The
-//! cluster's retention skips topics with settings, so such a dead-letter topic is *pinned*: it gets placeholder
-//! settings.
+//! Tells consumers when their dead letters are stored, and protects the dead letters that pending jobs still need.
+//!
+//! A dead-letter topic with needed letters is *pinned*: it gets placeholder settings. That protects the letters,
+//! because the cluster's retention skips every topic that has settings.
 
 use wiber_protocol::{rpc::PublishOutcome, settings::TopicPolicy};
 
@@ -14,7 +15,8 @@ use crate::{
     },
 };
 
-/// The description that marks a dead-letter topic's settings as the placeholder of a pinned topic.
+/// The description in the placeholder settings of a pinned dead-letter topic. This text tells the placeholder from
+/// settings that a user has made.
 const PINNED: &str = "kept while redriven or parked records need these dead letters";
 
 fn pinned() -> TopicPolicy {
@@ -38,7 +40,8 @@ impl Consumers {
     ) -> Option<T> {
         let name = key.dead_topic();
         let dead = env.topics.get(&name);
-        // Check the pin again at the end of the entry. The topic may have been deleted, which removes its settings.
+        // At the end of the entry, check again whether the dead-letter topic must be pinned. A pin is stored in the
+        // topic's settings, so it is lost if the topic was deleted.
         self.summary.changed_pins.insert(name.into());
         self.edit_and_dispatch(key, env, |consumer, context| change(consumer, dead, context))
     }
@@ -64,8 +67,8 @@ impl Consumers {
         });
     }
 
-    /// Exempts dead-letter topics from the cluster's retention for as long as pending jobs need their letters. Does not
-    /// change a topic that has other settings. `expired` is the entry that retention has reached.
+    /// Exempts dead-letter topics from the cluster's retention for as long as pending jobs need their letters. A topic
+    /// that already has its own settings is left unchanged. `expired` is the entry that retention has reached.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.changed_pins) {
             let Some(topic) = topics.existing(&name) else {

@@ -52,8 +52,8 @@ pub struct Holder {
     pub(crate) silent_since_ms: Option<u64>,
     /// The delivery number of the holder's most recent timeout.
     pub(crate) last_timed_out: u64,
-    /// The value of `Skips::last_number` when the holder joined. The holder is told only of later ranges of deleted
-    /// records.
+    /// The value of `Skips::last_number` when the holder joined. A skip is a range of records that were deleted before
+    /// their delivery. The holder is told only about skips with a higher number.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
     pub(crate) held: BTreeMap<u64, Held>,
@@ -75,8 +75,8 @@ pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// The silent members. `ready` lists the other members that can take records, and `ready_room` is their total free
-    /// capacity.
+    /// The members that have not answered since one of their records timed out. `ready` lists the other members that
+    /// can take records, and `ready_room` is the total free capacity of those in `ready`.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
@@ -110,7 +110,7 @@ impl Holder {
         }
     }
 
-    /// Returns the worker's name as the attempts of its jobs show it.
+    /// Returns the worker name that is shown in a job's list of attempts.
     pub fn name(&self) -> &str {
         let own = self.worker.as_ref().map(|worker| worker.name.as_str());
         own.or(self.address.as_deref())
@@ -184,8 +184,7 @@ impl Holder {
         })
     }
 
-    /// Returns whether the holder is a silent member, and its free capacity. The capacity is 0 for a silent member and for a
-    /// pull.
+    /// Returns `(is a silent member, free capacity)`. The capacity is 0 for a silent member and for a pull.
     fn standing(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
@@ -220,7 +219,7 @@ impl Holders {
         self.in_turn(&self.members, self.last_served)
     }
 
-    /// Like [`Self::members`], but returns only the silent members.
+    /// Like [`Self::members`], but returns only the silent members: those that have not answered since a timeout.
     pub(crate) fn silent(&self) -> impl Iterator<Item = (u64, &Holder)> {
         self.in_turn(&self.silent, self.last_served)
     }
@@ -360,8 +359,8 @@ impl Holders {
         self.last_served = job.holder;
     }
 
-    /// Stops giving jobs to a member. Without `for_good`, the member can still get a new job for each job that it returns
-    /// unsent.
+    /// Stops giving jobs to a member. If `for_good` is false, the member can still get a replacement for each job that
+    /// it returns unsent.
     pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
         self.edit(number, |member| {
             member.remaining = 0;

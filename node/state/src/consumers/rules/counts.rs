@@ -30,8 +30,8 @@ pub(crate) enum Ended {
     /// Jobs that are done or dead.
     Jobs,
     Cancelled,
-    /// Messages that were sent and need no acknowledgement. Sending does not mark their records as ended for
-    /// `retention: done`.
+    /// Messages that were sent and need no acknowledgement. A topic with `retention: done` does not treat them as ended
+    /// just because they were sent.
     Sent,
     /// Dead letters that were redriven or dropped. The offsets refer to the consumer's dead-letter topic.
     Letters,
@@ -54,8 +54,8 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.passed_records(source).0;
-        // Infer the consumer's start offset, which older log formats did not store. The start was offset 1 if the
-        // consumer has reached one job for every offset before its cursor, and counted no job twice. Otherwise use the
+        // Infer the consumer's start offset, which older log formats did not store. The consumer started at offset 1 if
+        // its job count equals the number of offsets before its cursor, and no job was counted twice. Otherwise use its
         // current position as the start.
         let first = if reached + 1 == self.backlog.next()
             && self.marks.count() == 0
@@ -156,8 +156,9 @@ impl Consumer {
         }
     }
 
-    /// Counts the jobs at the time `now_ms`. For a consumer with a filter, `backlog` is the number of matching records ahead
-    /// of the search. If `backlog` is `None`, all records ahead count as waiting.
+    /// Counts the consumer's jobs by state at the time `now_ms`. For a consumer with a filter, pass as `backlog` the
+    /// number of matching records that the consumer has not reached yet. With `None`, all records that it has not
+    /// reached count as waiting.
     pub fn counts(&self, key: &Key, topics: &Topics, now_ms: u64, backlog: Option<u64>) -> JobCounts {
         let (source, tally) = (self.source(key, topics), |state| self.pending().tally().of(state));
         let (position, topic) = (self.backlog.position(source), source.topic);

@@ -1,8 +1,8 @@
 //! The rules that apply only to NATS consumers. They copy the behaviour of `nats-server`.
 //!
 //! A NATS consumer delivers when a node asks, and has no holders. Depending on its policy, it needs no acknowledgements, or
-//! one acknowledgement covers all earlier messages. It can give up a message without a dead letter, follows deletions at
-//! once, expires when unused, and can be reset.
+//! one acknowledgement covers all earlier messages. It can give up a message without a dead letter, forgets deleted
+//! messages at once, expires when unused, and can be reset.
 
 use wiber_protocol::{
     jobs::JobState,
@@ -24,7 +24,7 @@ use crate::{
     topic::Work,
 };
 
-/// One entry gives up at most this many messages of a consumer.
+/// Maximum number of messages that a consumer gives up while one log entry is applied.
 const GIVEN_UP_AT_ONCE: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +41,12 @@ pub enum AdvisoryKind {
 pub struct Delivery {
     pub receiver: u64,
     pub grants: Vec<Grant>,
-    /// See [`Consumer::receipt_id`].
+    /// The id that the consumer's receipts carry, see [`Consumer::receipt_id`].
     pub receipt_id: u64,
-    /// Whether the node must acknowledge the messages after sending them. The clients send no acknowledgements, and the
-    /// stream must keep each message until it is sent.
+    /// Whether the node itself must acknowledge the messages after sending them. This is the case if the clients send
+    /// no acknowledgements, but the stream must keep each message until it is sent.
     pub awaits_sending: bool,
-    /// Before log format 3: the offset and the attempts of each message whose last attempt was not acknowledged.
+    /// `(offset, attempts)` for each message whose last attempt was not acknowledged. Used only before log format 3.
     pub exhausted: Vec<(u64, u64)>,
     /// [`Consumer::next_offset`] after the delivery.
     pub next: u64,
@@ -82,8 +82,8 @@ impl Consumer {
         }
     }
 
-    /// Skips ahead to `offset`, because a node has found no new message below it. Does nothing with order by key or
-    /// with lanes.
+    /// Moves the consumer ahead to `offset`, because a node has found no new message below that offset. Does nothing if
+    /// the consumer orders by key or has lanes.
     pub fn skip_to(&mut self, offset: u64) {
         self.backlog.move_to(self.backlog.skipped_to(offset));
     }
@@ -116,8 +116,8 @@ impl Consumer {
         has_ended
     }
 
-    /// Applies an answer to a message that is no longer pending. Returns whether the answer has ended the message, or `None`
-    /// if the caller must handle the answer.
+    /// Applies an acknowledgement to a message that is no longer pending. Returns `Some(true)` if the message has now
+    /// ended, `Some(false)` if it is pending again, and `None` if the caller must handle the acknowledgement.
     fn acknowledge_kept(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
         let (step, state) = match ack {
             Ack::Done => (Step::Acknowledged, JobState::Done),
@@ -132,8 +132,8 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again because its node could not send it. Returns false and does nothing unless the
-    /// message was given up or needs no acknowledgement.
+    /// Makes a message pending again because its node could not send it. Applies only to a message that was given up or
+    /// needs no acknowledgement. For any other message, does nothing and returns false.
     fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
@@ -189,8 +189,9 @@ impl Consumer {
         }
     }
 
-    /// Returns the delay of a nack after this number of `attempts`. As in `nats-server`, the client's delay is increased by
-    /// the difference between the current and the first timeout of the `backoff`. For a group, that difference is 0.
+    /// Returns how long to delay a message that the client has nacked with `delay_ms` after `attempts` attempts. As in
+    /// `nats-server`, that is `delay_ms + current timeout - first timeout`, with the timeouts taken from `backoff`. For
+    /// a group, the result is just `delay_ms`.
     pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
         if delay_ms == 0 || !self.era.has_receipts() {
             return delay_ms;
@@ -229,8 +230,8 @@ impl Consumer {
         })
     }
 
-    /// Returns the milliseconds since the message was delivered or last extended. Returns `None` unless its
-    /// acknowledgement is sampled for an advisory.
+    /// Returns the milliseconds since the message was delivered or its deadline was last extended, for the advisory
+    /// about its acknowledgement. Returns `None` if the message is not in the sample that `sample_percent` selects.
     pub(crate) fn sample(&self, offset: u64, now_ms: u64) -> Option<u64> {
         let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
         let pending = self
@@ -270,16 +271,16 @@ impl Consumer {
     }
 }
 
-/// *Kept* messages are neither pending nor acknowledged. They were given up, or need no acknowledgement and are not
-/// sent yet.
+/// A *kept* message is neither pending nor acknowledged. Either the consumer has given it up, or it needs no
+/// acknowledgement but has not been sent yet.
 impl Consumer {
     pub(crate) fn kept_count(&self) -> u64 {
         self.nats.kept().len() as u64
     }
 
     pub(crate) fn keep(&mut self, offset: u64) {
-        // If the oldest kept message is dropped to make room, count it as lost. A message that needs no acknowledgement
-        // is exempt, because it was counted as done at its delivery.
+        // Keeping this message may evict the oldest kept message, which then counts as lost. That does not apply to a
+        // consumer without acknowledgements, whose messages already count as done when they are delivered.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -347,8 +348,8 @@ impl Consumer {
         true
     }
 
-    /// Counts the end of a kept message. A message that needs no acknowledgement was counted as done at its delivery, and
-    /// counts only once.
+    /// Counts the end of a message that was kept in the stream although it is no longer pending. A message that needs
+    /// no acknowledgement was already counted as done at its delivery, and is not counted twice.
     fn count_kept_end(&mut self, offset: u64, state: JobState) {
         if self.definition.ack_policy == AckPolicy::None {
             self.uncount_done();
@@ -453,8 +454,8 @@ impl Consumer {
         grant
     }
 
-    /// Stops waiting for deleted messages, starting at the offset `first`. If the budget `work` runs out, returns the
-    /// offset at which to continue.
+    /// Makes the consumer forget its messages that the stream has deleted, starting at the offset `first`. If the
+    /// budget `work` runs out, returns the offset at which to continue.
     pub(crate) fn forget_deleted(
         &mut self,
         first: u64,
@@ -487,7 +488,7 @@ impl Consumer {
         self.progress.begin_at(offset.max(1));
     }
 
-    /// Resets a replicated consumer. The messages below `offset` that it has given up stay unacknowledged.
+    /// Resets a replicated consumer to `offset`. Earlier messages that the consumer has given up stay unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
         self.backlog.keep_cancelled_from(offset, context.source);
         self.reset(context.log_index, offset);

@@ -42,8 +42,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A pulled job that times out just before its last attempt is isolated, if it has had at least this many attempts. The
-/// job may have crashed its worker: for a pull, a crash is visible only as a timeout.
+/// Minimum number of attempts before a pulled job can be isolated. Such a job is isolated when its second-to-last
+/// attempt times out. The job may have crashed its worker, because with a pull a crash shows only as a timeout.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -91,8 +91,8 @@ impl Consumer {
         self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the deadlines of cancelled, deleted and `Place::Watched` jobs without a holder. Choosing jobs for
-    /// delivery never visits these jobs, so this runs after every change of a consumer.
+    /// Handles the expired deadlines of jobs that have no holder and are cancelled, deleted or in `Place::Watched`.
+    /// Runs after every change of a consumer, because the search for jobs to deliver never visits these jobs.
     pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
         self.end_watched(context);
         self.end_fated(context);
@@ -185,7 +185,7 @@ impl Consumer {
         delay_ms + ((settings.jitter.of(delay_ms) * (mixed >> 48)) >> 16)
     }
 
-    /// Returns the delay of a pending record that has timed out or lost its worker.
+    /// Returns the delay before a pending record is redelivered after a timeout or the loss of its worker.
     fn crash_delay_ms(&self, offset: u64) -> u64 {
         let (pending, from) = (
             &self.pending()[&offset],

@@ -23,7 +23,7 @@ use crate::{
 /// Maximum number of offsets that one call of `Found::add` visits. This bounds the work of a listing step.
 const VISITS: usize = 8_192;
 
-/// The jobs that one step has found.
+/// The jobs that one step of a listing has found.
 struct Found {
     state: Option<JobState>,
     limit: usize,
@@ -139,8 +139,9 @@ impl Consumer {
             .max(pending.map(|(offset, _)| *offset))
     }
 
-    /// Returns the next offset below `end` at which a job may be in `state`, or `None` if there is none. No match is
-    /// skipped, but the caller must check the candidate. `state` must be an open state or `Dead`.
+    /// Searches backwards from `end` for a job that may be in `state`, and returns its offset. The search misses no
+    /// such job, but can return false positives, so the caller must check the job. `state` must be an open state or
+    /// `Dead`.
     pub(crate) fn candidate_below(
         &self,
         key: &Key,
@@ -248,7 +249,7 @@ impl Consumer {
         let source @ Source { topic, .. } = self.source(key, topics);
         let ends = self.observers.history.ends(topic.created_index);
         found.add(ends.range(first..).map(|(&offset, &(state, attempt))| {
-            // Skip a job that has ended but is open again, because the consumer was moved back.
+            // A job that has ended can be open again if the consumer was moved back. Do not list such a job as ended.
             let is_open = self.pending().contains_key(&offset)
                 || (topic.size_of(offset).is_some() && self.backlog.awaits(offset, source));
             let mut job = job(offset, state);

@@ -70,8 +70,9 @@ impl Consumer {
         })
     }
 
-    /// Returns a sample of the pending jobs that do not sleep, possibly with duplicates. The sample takes the oldest
-    /// jobs. Those may all sleep, so in a queue with sleeping jobs it also takes running, retrying and parked jobs.
+    /// Returns a sample of the pending jobs that are not sleeping, possibly with duplicates. Normally the sample
+    /// consists of the oldest jobs. If the queue has sleeping jobs, the oldest may all be asleep, so some running,
+    /// retrying and parked jobs are added.
     fn some_awake(&self) -> impl Iterator<Item = (u64, &Pending)> {
         let (pending, more) = (self.pending(), if self.sleeping() > 0 { OLDEST } else { 0 });
         let held = self

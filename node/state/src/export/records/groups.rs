@@ -77,7 +77,8 @@ impl<C: Carrier> Writer<'_, C> {
                 continue;
             };
             let children: Vec<_> = jobs.joins.children(old, 0).map(translate).collect();
-            // All children may have ended now, because those in queues that are not restored were just marked as lost.
+            // The children in queues that are not restored were just marked as lost. If no other child is still open,
+            // the join is now complete.
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.conclude();
             }

@@ -8,7 +8,7 @@ use wiber_protocol::{
 
 use crate::now::Now;
 
-/// The upper bounds of the histograms' classes.
+/// The upper bound of each histogram bin, in milliseconds.
 pub const HISTOGRAM_BOUNDS_MS: [u64; 12] = [
     10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000, 100_000, 300_000, 1_000_000, 3_600_000,
 ];
@@ -27,8 +27,8 @@ pub struct NameTotals {
 pub(crate) struct Row {
     /// The replicated clock at the last event.
     pub(super) active_ms: u64,
-    /// The time series, each sorted by time. Here a bucket's `at_ms` is divided by the bucket length, to shorten its
-    /// encoding.
+    /// The time series, each sorted by time. To shorten the encoding, a bucket's `at_ms` here holds the bucket's
+    /// number: its start time divided by its length.
     series: [Vec<Bucket>; 3],
     pub totals: NameTotals,
 }
@@ -55,7 +55,8 @@ impl Row {
         }
     }
 
-    /// Returns the series that end at `date_ms`. They include the next bucket, because the clock of a reader can be a little behind.
+    /// Returns the row's three time series up to `date_ms`. Each also includes the bucket after `date_ms`, because the
+    /// reader's clock can be a little behind.
     pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {
         std::array::from_fn(|at| {
             let (length_ms, most) = FIGURE_SERIES[at];

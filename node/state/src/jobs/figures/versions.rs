@@ -2,8 +2,8 @@
 //! so a job with a different version does not always mean a new deploy.
 //!
 //! A version is *live* from its first job until its workers have gone. The queue's version is the live version that
-//! appeared last. A *mark* records each change of the queue's version. So old workers that keep running or reconnect
-//! add no mark, but withdrawing a canary does.
+//! appeared last. A *mark* records each change of the queue's version. Old workers that keep running or reconnect
+//! therefore add no mark. Rolling back a canary does add one, because the queue returns to the older version.
 
 use wiber_protocol::{
     codec::Compact,
@@ -13,14 +13,15 @@ use wiber_protocol::{
 
 use crate::now::Now;
 
-/// A version stays live for this long after it was last seen, so that it outlasts a failover, or the pause between two pulls.
+/// How long a version stays live after it was last seen. `MEMBER_GRACE_MS` applies to group members, and must outlast a
+/// failover. `PULL_GRACE_MS` applies to workers that pull, and must outlast the pause between two pulls.
 const MEMBER_GRACE_MS: u64 = 15_000;
 const PULL_GRACE_MS: u64 = 600_000;
 /// Maximum number of live versions of a queue. At the limit, new versions are ignored.
 const MAX_LIVE: usize = 8;
 const MAX_VERSION_BYTES: usize = 64;
 
-/// A worker that has just got a job.
+/// An observation of a worker's version, made when the worker receives a job.
 #[derive(Clone, Copy)]
 pub(crate) struct Sighting<'a> {
     pub version: &'a str,
@@ -56,7 +57,7 @@ pub(crate) fn short_version(version: &str) -> &str {
 
 impl Versions {
     /// Updates the versions when an attempt starts. `is_present` tells whether any holder still runs a given version.
-    /// It is called only when that version's grace period has expired.
+    /// `is_present` is called only for a version whose grace period has expired.
     pub(super) fn note(&mut self, seen: Sighting<'_>, now: Now, is_present: impl Fn(&str) -> bool) {
         let version = short_version(seen.version);
         let grace_ms = seen.member_ms.map_or(PULL_GRACE_MS, |_| MEMBER_GRACE_MS);
@@ -70,8 +71,8 @@ impl Versions {
             }
             now.clock_ms - live.seen_ms < live.grace_ms
         });
-        // Backdate the mark: a deploy to when its first worker joined, and a rollback to when the withdrawn version was
-        // last seen.
+        // Backdate the mark to when the change really happened. For a deploy, that is when the new version's first
+        // worker joined. For a rollback, it is when the withdrawn version was last seen.
         let ago_ms = if self.live.len() < MAX_LIVE && self.live.iter().all(|live| live.version != version) {
             self.live.push(Live {
                 version: version.to_owned(),

@@ -25,8 +25,8 @@ impl State {
 
     /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
     pub fn drop_dead(&self, entries: &mut Vec<Matched>) {
-        // The entries are visited newest first. `ends` holds each topic's first offset in a later entry, which is an
-        // upper bound for its offsets in the current entry.
+        // The entries are visited newest first. For each topic, `ends` holds the lowest offset seen so far. The topic's
+        // records in the current entry lie below that offset.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
             let topic = self

@@ -15,7 +15,8 @@ use crate::{
     platform::pauses::share_thread,
 };
 
-/// Maximum number of consumers in one commit. A commit also ends once its consumers list `MESSAGES_AT_ONCE` messages.
+/// Maximum number of consumers imported in one commit. A commit takes fewer consumers if their positions together list
+/// `MESSAGES_AT_ONCE` messages.
 const CONSUMERS_AT_ONCE: usize = 64;
 const MESSAGES_AT_ONCE: usize = 4_096;
 

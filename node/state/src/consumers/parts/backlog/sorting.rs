@@ -28,21 +28,21 @@ use crate::{
     consumers::{context::Source, job::LaneId, key::Kind, parts::pending::PendingJobs, selector::Selector},
 };
 
-/// Minimum time between two *reviews*, which recount the backlogs. With many lanes, the time is one millisecond per ten
-/// lanes.
+/// Minimum time between two *reviews*, which recount the backlogs. Above 10,000 lanes, the time grows in proportion to
+/// the number of lanes.
 const REVIEW_MS: u64 = 1_000;
 /// A NATS consumer with at most this many lanes keeps [`Sorting::low`] exact. The acknowledgement floor that NATS
 /// clients see depends on that value.
 const FEW_LANES: usize = 64;
 
 impl Lanes {
-    /// Returns the offset below which the records are sorted. The consumer's search stands at `next`.
+    /// Returns the offset below which all records are sorted into lanes. `next` is the consumer's cursor in the topic.
     pub(super) fn sorted_to(&self, next: u64) -> u64 {
         self.sorting.again_from.unwrap_or(next)
     }
 
-    /// Returns whether new records are sorted only once the backlog is empty. With one lane and no priorities, no later job
-    /// can go first.
+    /// Returns whether sorting new records can wait until the backlog is empty. It can with one lane and no priorities,
+    /// because a new job then never overtakes a waiting one.
     pub(super) fn sorts_lazily(&self) -> bool {
         self.parts == 0 && !self.has_priorities
     }
@@ -77,8 +77,8 @@ impl Lanes {
         firsts.chain(self.sorting.again_from).min()
     }
 
-    /// Returns a lower bound for the offsets of the jobs that wait in lanes or must be sorted again, or `None` without such
-    /// jobs.
+    /// Returns an offset below which no job waits in a lane or needs to be sorted again. Returns `None` if no job does
+    /// either.
     pub(super) fn low(&self) -> Option<u64> {
         (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
     }
@@ -146,15 +146,15 @@ impl Backlog {
         self.lanes.is_some()
     }
 
-    /// Returns `(key parts per lane name, offset up to which the topic has indexed these lanes)`, or `None` without
-    /// lanes.
+    /// Returns `(parts, indexed_to)`, or `None` if the consumer has no lanes. `parts` is how many leading parts of a
+    /// key form its lane's name. The topic's lane index covers the offsets below `indexed_to`.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.lanes
             .as_ref()
             .map(|lanes| (lanes.parts, lanes.sorting.indexed_to))
     }
 
-    /// Returns when the lanes must go on sorting or reviewing, even without a request.
+    /// Returns when the consumer must be woken to continue sorting or to review its lanes. 0 means at once.
     pub(crate) fn lanes_wake_ms(&self) -> Option<u64> {
         let sorting = &self.lanes.as_ref()?.sorting;
         if sorting.is_behind {
@@ -171,8 +171,8 @@ impl Backlog {
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the consumer's position for the records with this `key` and `priority`. No such record at or after the
-    /// returned offset has been delivered, or skipped because its key was locked.
+    /// Returns the offset that the consumer has reached among the records with this `key` and `priority`. From that
+    /// offset on, these records are untouched: neither delivered, nor skipped because their key was locked.
     pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
             return self.next;
@@ -185,8 +185,8 @@ impl Backlog {
         own.max(lanes.sorting.reached_earlier(key, priority))
     }
 
-    /// Returns whether the record at `offset` waits in its lane: the record is still stored and the search has passed
-    /// it, but the lane's own cursor has not.
+    /// Returns whether the record at `offset` waits in its lane's backlog. That is the case if the record is still
+    /// stored, the consumer's cursor `next` has passed it, and the lane's own cursor has not.
     pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
         let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
         let key = || source.key_of(offset, None).map(AsRef::as_ref);
@@ -328,7 +328,8 @@ impl Backlog {
         (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || must_wait));
     }
 
-    /// After a change of the lanes, returns the next pending job and its new lane. The caller moves the job there.
+    /// Reassigns pending jobs after the lanes have changed, one job for each call.
+    /// Returns `(offset, new lane)`, and the caller moves the job to that lane.
     pub(crate) fn sort_pending(
         &mut self,
         pending: &PendingJobs,
@@ -486,8 +487,8 @@ impl Backlog {
         }
         let has_later_records = self.era.sorts_after_review() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
-        // A single lane resumes sorting after a delivery. If its whole backlog was deleted, no delivery follows, so resume
-        // here.
+        // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
+        // deleted, no delivery follows, so sorting must resume here.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.lowest().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);
@@ -502,8 +503,9 @@ impl Backlog {
             && (lanes.backlog > 0 || self.locks.first_ready().is_some() || !lanes.sorting.earlier.is_empty())
     }
 
-    /// Sorts new records at the end of an entry, and runs or schedules a review. `has_changed` says whether the entry
-    /// has changed the topic. The topic's lane index covers the offsets below `indexed_to`.
+    /// Called after each log entry. Sorts new records into their lanes, and runs or schedules a review of the lanes.
+    /// `has_changed` says whether the entry has changed the topic. The topic's lane index covers the offsets below
+    /// `indexed_to`.
     pub(crate) fn advance_lanes(
         &mut self,
         indexed_to: u64,

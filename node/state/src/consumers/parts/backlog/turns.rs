@@ -17,7 +17,7 @@ pub(super) struct Turns {
     /// The number of turns given so far. It breaks ties between turns with the same time.
     pub count: u64,
 
-    /// Whether the consumer is a group. A NATS consumer has no holders.
+    /// Whether delivered jobs belong to holders. True for a group, and false for a NATS consumer.
     pub has_holders: bool,
     /// The lanes that may start a job and are within their shares, sorted by their next turn.
     pub next: Order,
@@ -119,7 +119,7 @@ impl Turns {
         [self.held.first(), self.held.last()].map(|held| Some(held?.0))
     }
 
-    /// Returns a lane whose deferral or rate wait has ended by `now_ms`.
+    /// Returns a lane that was waiting because of a deferral or its rate limit, and whose wait has ended by `now_ms`.
     pub(super) fn due_by(&self, now_ms: u64) -> Option<LaneId> {
         let mut firsts = self.held.first().into_iter().chain(self.fading.first());
         firsts.find(|(ms, _)| *ms <= now_ms).map(|(_, id)| *id)

@@ -1,7 +1,8 @@
 //! The order in which nodes should get a consumer's next messages.
 //!
 //! The leader learns of a new message first, so its clients would get all messages of a quiet stream. To prevent this,
-//! a node delays its request briefly for each node that is ahead of it in the order. The order has no other effect.
+//! nodes take turns: the further back a node is in the order, the longer it waits before it requests messages. The
+//! order has no other effect.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ const MAX_MISSED: u64 = 2;
 pub struct Turns(pub(crate) Vec<(Arc<str>, u64)>);
 
 impl Turns {
-    /// Returns the number of nodes that are ahead of `node`.
+    /// Returns how many nodes get their turn before `node`.
     pub fn ahead_of(&self, node: &str) -> usize {
         self.position(node).unwrap_or(0)
     }
