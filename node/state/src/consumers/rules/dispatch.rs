@@ -8,6 +8,7 @@
 //! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member
 //!   gets one new record at a time and no redelivery. If the silent member is the only worker, the limit of one record
 //!   starts after a few more timeouts. If the silence continues, the pauses between redeliveries double.
+//!   For a job with steps, only the members that support steps count as other workers.
 
 use std::sync::Arc;
 
@@ -86,9 +87,23 @@ impl Consumer {
             .hand_out(ready, Takes::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        let silent = self.silent_takers(emptying, has_other_worker, now_ms);
+        // The responsive workers cannot run the jobs with steps. These jobs would wait for ever if a silent member got none.
+        if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
+            let silent = self.silent_takers(emptying, true, now_ms, Holder::knows_steps);
+            if !silent.is_empty() {
+                let next_ms = self
+                    .redelivery_paused_until_ms(now_ms, |member| member.knows_steps() && member.is_silent())
+                    .or_else(|| {
+                        self.hand_out(silent, Takes::Any, u64::MAX, context)
+                            .then_some(now_ms)
+                    });
+                again_ms = earliest([again_ms, next_ms]);
+            }
+        }
+
+        let silent = self.silent_takers(emptying, has_other_worker, now_ms, |_| true);
         if !silent.is_empty() {
-            let paused_ms = self.redelivery_paused_until_ms(now_ms);
+            let paused_ms = self.redelivery_paused_until_ms(now_ms, |_| true);
             let takes = if has_other_worker || paused_ms.is_some() {
                 Takes::New
             } else {
@@ -100,8 +115,8 @@ impl Consumer {
         self.reserve_lane_of(awaited, false);
 
         // No job is left to answer, so a silent member has no way to end its silence. Treat all members as responsive
-        // again.
-        if self.pending().len() == self.pending().parked().len() {
+        // again. Parked and sleeping jobs do not count, because they can stay pending for days.
+        if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping() {
             self.holders.end_all_silence();
         }
         earliest([again_ms, self.later_ms(now_ms)])
@@ -114,11 +129,22 @@ impl Consumer {
             .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
     }
 
-    fn silent_takers(&self, emptying: Option<u64>, has_other_worker: bool, now_ms: u64) -> Takers {
+    fn has_responsive_member_for_steps(&self) -> bool {
+        self.members()
+            .any(|member| member.is_responsive() && member.knows_steps())
+    }
+
+    fn silent_takers(
+        &self,
+        emptying: Option<u64>,
+        has_other_worker: bool,
+        now_ms: u64,
+        is_wanted: fn(&Holder) -> bool,
+    ) -> Takers {
         let members = self
             .holders
             .silent()
-            .filter(|(number, member)| Some(*number) != emptying && !member.extends);
+            .filter(|(number, member)| Some(*number) != emptying && !member.extends && is_wanted(member));
         let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
         Takers::of(members.map(|(number, member)| {
             let is_probed = (member.silent_since_ms)
@@ -135,10 +161,11 @@ impl Consumer {
 
     /// Pauses redeliveries while all members hang, so that the jobs do not use up their attempts. Returns the end of
     /// the pause. Redeliveries never stop entirely, because some workers report a failure by simply not answering.
-    /// Without `max_deliveries`, there is no pause.
-    fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
+    /// Without `max_deliveries`, there is no pause. Only the members that `counts` accepts are considered.
+    fn redelivery_paused_until_ms(&self, now_ms: u64, counts: fn(&Holder) -> bool) -> Option<u64> {
         let since_ms = self
             .members()
+            .filter(|member| counts(member))
             .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
         let timeout_ms = self.timeout_ms(1, 0).max(1);
         let timeouts = (now_ms - since_ms) / timeout_ms;
@@ -187,10 +214,11 @@ impl Consumer {
         };
         let mut emptying = None;
         self.choose(wanted, context, |group, offset, lane, context| {
-            let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(has_other_worker && of.is_silent());
+            let has_steps = group.has_steps(offset);
+            let skips_silent = has_other_worker && (!has_steps || group.has_responsive_member_for_steps());
+            let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(skips_silent && of.is_silent());
             // Choose the member with the fewest jobs. In a tie, prefer a member that already has an isolated job: it
             // takes no other jobs anyway, so the other members can keep working.
-            let has_steps = group.has_steps(offset);
             let fit = group
                 .holders
                 .members()

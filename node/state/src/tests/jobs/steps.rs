@@ -1,6 +1,7 @@
 //! Tests steps, signals and children.
 
 mod restored;
+mod silence;
 
 use std::sync::Arc;
 

@@ -1,0 +1,37 @@
+//! Tests that a member which has once missed a deadline still gets the jobs with steps.
+
+use super::*;
+
+const PAST_DEADLINE_MS: u64 = 40_000;
+
+/// Returns a queue whose job `p` sleeps, and whose only member 902 has let the job `a` time out.
+fn with_silent_member() -> Case {
+    let (mut case, receipt) = Case::with_parent();
+    assert_eq!(case.step(receipt, "w", FOR_EVER, ""), SLEEPING);
+    case.send(knowing(member(902)));
+    case.send(job("a"));
+    case.steer(Steering::Cancel, &["a"]);
+    case.wait(PAST_DEADLINE_MS);
+    case
+}
+
+#[test]
+fn a_sleeper_does_not_prolong_the_silence_of_a_member() {
+    let mut case = with_silent_member();
+    case.wait(3 * 86_400_000);
+    case.signal("w", "yes").unwrap();
+    assert_eq!(case.held_by(902).map(|job| job.offset), Some(1));
+}
+
+#[test]
+fn an_older_worker_does_not_keep_a_job_with_steps_from_a_silent_member() {
+    let mut case = Case::new();
+    case.send(knowing(member(902)));
+    case.send(job("p"));
+    let first = case.held_by(902).unwrap();
+    assert_eq!(case.step(first, "s", VALUE, ""), STORED);
+    case.send(work(&key(), member(901)));
+    case.wait(PAST_DEADLINE_MS);
+    case.wait(5_000);
+    assert!(case.held_by(902).is_some_and(|job| job.delivery > first.delivery));
+}
