@@ -27,8 +27,8 @@ pub(crate) struct Register {
     /// The last purge of the whole queue, as `(offset, clock_ms)`. The purge deleted the jobs below `offset`, at the
     /// time `clock_ms` of the replicated clock.
     pub purged: (u64, u64),
-    /// The last time that an ended job was removed earlier than the queue's settings say, as
-    /// `(time by the replicated clock, milliseconds since the job's end)`.
+    /// An ended job can be removed earlier than the queue's settings say. This describes the latest such removal, as
+    /// `(when it happened, how long the job was kept after its end)`, in milliseconds of the replicated clock.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
     /// Whether the cards are still being restored from a backup. Meanwhile, lookups and cleanup ignore them.

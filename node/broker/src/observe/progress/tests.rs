@@ -184,10 +184,10 @@ fn failures_and_timeouts_of_cancelled_jobs_are_not_blamed_on_the_next_job() {
 #[test]
 fn steady_failures_show_between_two_of_them_and_soon_after_a_lucky_run() {
     let seldom = harms_after(119, |at, facts| {
-        work(facts, (at % 5 == 1).into(), (at % 10 == 0).into(), 0)
+        work(facts, (at % 5 == 1).into(), (at % 10 == 0).into(), 0);
     });
     let lucky = harms_after(230, |at, facts| {
-        work(facts, 3, (!(190..198).contains(&at)).into(), 0)
+        work(facts, 3, (!(190..198).contains(&at)).into(), 0);
     });
     assert_eq!([seldom, lucky], [[Harm::Unreliable]; 2]);
 }

@@ -57,8 +57,8 @@ impl Consumers {
         }
     }
 
-    /// Applies a node's request for messages. `is_kept` is true if the stream keeps a message only while a consumer
-    /// needs it.
+    /// Applies a node's request for messages. `is_kept` is true if the stream deletes the messages that no consumer
+    /// needs. A consumer without acknowledgements then keeps each message until it is sent.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,
