@@ -282,7 +282,7 @@ fn a_backup_has_the_records_of_jobs_and_an_export_says_that_it_lacks_them() {
     let _worker = worker(&cluster, "--backoff 0", "[ $WIBER_DELIVERY = 2 ] && tr a-z A-Z");
     cluster.ok("jobs add q secret --id a --name n --wait --timeout 1m");
     let record = document(&cluster, "jobs show q a");
-    let export = says(&cluster, "export >", 0, "including 1 that are done");
+    let export = says(&cluster, "export >", 0, "even if it is done");
     assert!(
         !export.contains("SECRET") && !export.contains(wiber_protocol::job_op::NOTES_TOPIC),
         "{export}"

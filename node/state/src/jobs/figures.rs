@@ -120,6 +120,26 @@ impl Figures {
         }
     }
 
+    /// Forgets each job name that `is_used` denies, because an erasure must leave no text of a deleted job. The counts
+    /// of such a name move to its queue's shared row.
+    pub(crate) fn erase_names(&mut self, is_used: impl Fn(&str) -> bool) {
+        let is_unused = |(_, name): &&RowKey| {
+            name.as_deref()
+                .is_some_and(|name| !name.is_empty() && !is_used(name))
+        };
+        for key in self.rows.keys().filter(is_unused).cloned().collect::<Vec<_>>() {
+            let (shared, mut sum) = ((key.0, None), Row::default());
+            for row in [self.rows.remove(&key), self.rows.remove(&shared)]
+                .into_iter()
+                .flatten()
+            {
+                sum.absorb(&row);
+            }
+            self.rows.insert(shared, sum.into());
+            self.bytes = self.measure();
+        }
+    }
+
     pub(super) fn remove_queue(&mut self, number: u64) {
         if self.rows_of(number).next().is_some() {
             self.remove(|of, _| of == number);

@@ -286,6 +286,11 @@ impl State {
             self.visit(key, Visit::Erasure, &mut work);
             self.jobs.erasing = Some((key.0, key.1.next_page()));
         }
+        if self.jobs.erasing.is_none() {
+            self.jobs
+                .figures
+                .erase_names(|name| self.jobs.labels.find(name).is_some());
+        }
     }
 
     fn visit(&mut self, key: PageKey, visit: Visit, work: &mut Work) {

@@ -55,6 +55,27 @@ impl Row {
         }
     }
 
+    /// Adds all figures of `other` to this row.
+    pub(super) fn absorb(&mut self, other: &Self) {
+        self.active_ms = self.active_ms.max(other.active_ms);
+        for ((buckets, added), (_, most)) in self.series.iter_mut().zip(&other.series).zip(FIGURE_SERIES) {
+            // Oldest first, so that a full series keeps the newest buckets of both rows.
+            let mut both = [std::mem::take(buckets), added.clone()].concat();
+            both.sort_by_key(|bucket| bucket.at_ms);
+            for bucket in &both {
+                bucket_at(buckets, bucket.at_ms, most).merge(bucket);
+            }
+        }
+        let NameTotals { all, waited, ran } = &mut self.totals;
+        all.merge(&other.totals.all);
+        for (classes, added) in [(waited, &other.totals.waited), (ran, &other.totals.ran)] {
+            classes.resize(classes.len().max(added.len()), 0);
+            for (count, more) in classes.iter_mut().zip(added) {
+                *count += more;
+            }
+        }
+    }
+
     /// Returns the row's three time series up to `date_ms`. Each also includes the bucket after `date_ms`, because the
     /// reader's clock can be a little behind.
     pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {

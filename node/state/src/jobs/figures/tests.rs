@@ -109,3 +109,19 @@ fn a_rolling_deploy_is_one_mark_and_a_rollback_another() {
         "{many}"
     );
 }
+
+#[test]
+fn erased_names_leave_their_figures_in_the_shared_row() {
+    let (mut figures, mut expected) = (Figures::default(), Row::default());
+    for round in 0..200 {
+        let name = if round % 3 == 0 { "ada" } else { "bob" };
+        for name in [name, "kept"] {
+            figures.add(0, name.into(), &done(round), at(7 * round));
+        }
+        expected.add(&done(round), at(7 * round));
+    }
+    figures.erase_names(|name| name == "kept");
+    let rows: Vec<_> = figures.rows_of(0).collect();
+    assert_eq!(rows, [(None, &expected), (Some("kept"), &expected)]);
+    assert!(figures.check(|_| true).is_ok());
+}
