@@ -1,6 +1,7 @@
 // The page of a job, and the search for jobs.
 import { readFileSync } from 'node:fs';
 import type { APIRequestContext, Page } from '@playwright/test';
+import { Dashboard } from '../fixtures/dashboard.ts';
 import { expectGoodLooks, violations } from '../fixtures/looks.ts';
 import { expect as expectSoon, test } from '../fixtures/test.ts';
 
@@ -98,6 +99,24 @@ test('the page follows a job through a failure, its children and a signal', asyn
       expect(html).not.toMatch(/secret|Signal…|Cancel…/);
     }).toPass();
     expect((await request.get(`/api${orders.path('..')}`, look)).status()).toBe(403);
+
+    const viewer = new Dashboard(await page.context().newPage());
+    await viewer.page.setExtraHTTPHeaders(look.headers);
+    await viewer.page.emulateMedia({ reducedMotion: 'reduce' });
+    for (const [address, seen] of [
+      [page.url(), 'pack-0'],
+      ['/jobs?find=fulfil', 'sleeping'],
+      ['/queues', 'parcels'],
+      ['/queues/parcels?state=dead', 'pack-0'],
+      ['/workers', /worker/i],
+    ] as const) {
+      await viewer.page.goto(address);
+      await expect(viewer.connection).toHaveAttribute('data-connection', 'live', { timeout: 30_000 });
+      await expect(viewer.page.getByRole('main')).toContainText(seen, { timeout: 20_000 });
+      expect(await viewer.page.content(), address).not.toContain('secret');
+      expect(await violations(viewer.page), address).toEqual([]);
+    }
+    await viewer.page.close();
   });
 
   await test.step('a signal wakes the job', async () => {

@@ -114,7 +114,10 @@ fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
     for command in ["ENQUEUE q 1 --id a\nx", "WORKER w --steps"] {
         assert!(conn.ask(command).starts_with("OK "));
     }
-    run(conn, &[("STEP q 0 $R --join j --with 1\n\nENQUEUE q 1\nx", "OK step")]);
+    run(
+        conn,
+        &[("STEP q 0 $R --join j --with 1\n\nENQUEUE q 1\nx", "OK step")],
+    );
     let child = record(&conn.ask("PULL q workers --wait 20000"));
     conn.expect("OK pulled 1");
     let [id, receipt] = ["id", "receipt"].map(|field| child[field].as_str().expect("a text"));
