@@ -99,10 +99,8 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 /// Compares groups with and without lanes on one topic, five times in turn. The sorting of the backlog is timed apart.
 fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     for (lanes, least) in [(10_000, 80.0), (100_000, 60.0)] {
-        let (topic, records) = (
-            format!("lanes{lanes}"),
-            (100 * bench.plan.latency_messages).max(2 * lanes),
-        );
+        let (topic, lanes) = (format!("lanes{lanes}"), bench.plan.topics.min(lanes));
+        let records = (100 * bench.plan.latency_messages).max(2 * lanes);
         send_all(&mut leader(bench)?, records, |n| {
             format!("PUBLISH {topic} 256 --key k{}.{n}\n{n:0256}\n", n % lanes)
         })?;

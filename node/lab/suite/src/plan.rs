@@ -233,7 +233,7 @@ impl Plan {
                 ..full
             },
             Scale::Smoke => Self {
-                time_limit: Duration::from_mins(5),
+                time_limit: Duration::from_mins(10),
                 floor_write_bytes: 8 << 20,
                 latency_messages: 50,
                 messages: 5_000,

@@ -33,12 +33,8 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
         .arg(&json)
         .output()
         .expect("the command runs");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    let said = String::from_utf8_lossy(&output.stdout);
+    let [said, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{said}{errors}");
     assert!(said.contains("no record missing or duplicated"), "{said}");
     let result: Value = serde_json::from_slice(&std::fs::read(&json).expect("figures")).expect("JSON");
     let figures = result["figures"].as_array().expect("a list");
