@@ -200,7 +200,23 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| Remains::of(host, self.name))
         };
-        let cleared = until(|| all().filter(|found| found == expected).count() >= nodes);
+        // A full disk makes the ended jobs of other queues go early, with their results. So these may have become fewer.
+        let with_early_jobs = |found: Remains| Remains {
+            notes: if found.ended_jobs < expected.ended_jobs {
+                found.notes.max(expected.notes)
+            } else {
+                found.notes
+            },
+            ended_jobs: found.ended_jobs.max(expected.ended_jobs),
+            ..found
+        };
+        let cleared = until(|| {
+            all()
+                .map(with_early_jobs)
+                .filter(|found| found == expected)
+                .count()
+                >= nodes
+        });
         timeout(PATIENCE / 3, cleared).await.map_err(|_| {
             let found: Vec<_> = all().collect();
             format!("an abandoned restore has left {found:?}, instead of {expected:?}")
