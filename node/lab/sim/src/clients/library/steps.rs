@@ -115,13 +115,16 @@ impl Program {
             }
             let id = format!("{number}f");
             let job = NewJob::new(id.clone()).id(&id);
-            let job = match self.dice.between(0, 10) {
+            let kind = self.dice.between(0, 10);
+            let job = match kind {
                 0..2 => job.delay(self.dice.pause(1, 800)),
                 2..6 => job.key(self.dice.pick(&["a", "b", "c"])),
                 _ => job,
             };
             match self.client.send_batch(&[job.to(FLOWS[0])], TIMEOUT).await {
                 Ok(_) if self.dice.permille(300) => self.signal_flow(FLOWS[0], id).await,
+                // The operator can cancel a delayed job whose answer was lost. The cluster then refuses the repeat.
+                Err(refused) if kind < 2 && refused.to_string().contains("id_conflict") => {}
                 Err(refused) if !is_explained(&refused.error) => self.fail(&format!("{id}: {refused}")),
                 _ => {}
             }
