@@ -30,7 +30,7 @@ async function queue(request: APIRequestContext, name: string, count: number, se
   await add(count, key);
   const call = async (verb: string, data: object) =>
     (await request.post(`/api/groups/${name}/workers/${verb}`, { data, failOnStatusCode: true })).json();
-  const pull = async (max: number): Promise<Job[]> => (await call('pull', { max, wait_ms: 200 })).records;
+  const pull = async (max: number, wait_ms = 200): Promise<Job[]> => (await call('pull', { max, wait_ms })).records;
   return { add, call, pull, path: `/topics/${name}/groups/workers` };
 }
 
@@ -47,33 +47,46 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await queue(request, 'imports', 50, { paused: true });
   await expect(await request.patch('/api/topics/imports', { data: { max_records: 10 } })).toBeOK();
   const slow = await queue(request, 'sms', 200, { rate: { count: 1, per_ms: 2_000 } });
-  const poisoned = await queue(request, 'invoices', 20, { backoff_ms: [300], max_deliveries: 1_000 });
+  // The headline has a job's error only between its attempts, so the last backoff outlasts the test.
+  const poisoned = await queue(request, 'invoices', 20, { backoff_ms: [300, 300, 300, 600_000], max_deliveries: 1_000 });
   await queue(request, 'reports', 5, { ack_timeout_ms: 2_000, max_deliveries: 1_000, backoff_ms: [0] });
   const hung = net.connect({ port: cluster.port(leader), host: '127.0.0.1' }).unref().resume();
   hung.write('SUBSCRIBE reports --group workers --max-in-flight 1\n');
   const attention = async (): Promise<{ text: string }[]> => (await (await request.get('/api/attention')).json()).items;
-  const work = async () => {
-    for (const { receipt } of await slow.pull(5)) await slow.call('ack', { receipt });
-    for (const { receipt, offset } of await poisoned.pull(20)) await poisoned.call(offset === 7 ? 'nack' : 'ack', offset === 7 ? { receipt, error: 'no tax id' } : { receipt });
-    return (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
+  const troubles = async () => (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
+  // A rate holds jobs back only while it is used up, so a pull always waits for the next job.
+  let isWorking = true;
+  const work = async ({ pull, call }: typeof slow, badOffset?: number) => {
+    while (isWorking) {
+      for (const { receipt, offset } of await pull(20, 2_500)) {
+        await (offset === badOffset ? call('nack', { receipt, error: 'no tax id' }) : call('ack', { receipt }));
+      }
+    }
   };
+  const workers = Promise.all([work(slow), work(poisoned, 7)]);
   const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: job 7 has failed/];
-  await expect.poll(work, { intervals: [100], timeout: 45_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
-  const status = execFileSync(join(BINARIES, 'wiber'), ['status', '--config', cluster.config], { encoding: 'utf8' });
-  expect(status.split('\n').filter((line) => line.startsWith('needs attention'))).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
+  try {
+    // A queue counts as failing after 30 s. After 60 s, `sms` joins the list because it is behind.
+    await expect.poll(troubles, { timeout: 55_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
+    const status = execFileSync(join(BINARIES, 'wiber'), ['status', '--config', cluster.config], { encoding: 'utf8' });
+    expect(status.split('\n').filter((line) => line.startsWith('needs attention'))).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
 
-  for (const [name, headline, gloss] of [
-    ['sms', /jobs wait \(the group’s rate\)/, /rate 1\/2 s holds the jobs back/],
-    ['invoices', /a job has failed \d+ times: no tax id/, /cancel it/],
-    ['reports', /a worker hangs/, /restart it/],
-    ['thumbnails', /no worker for 5\sjobs/, /next worker/],
-    ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
-    ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /Next attempt in \d+\smin/],
-  ] as const) {
-    await dashboard.open(`/queues/${name}`);
-    await expect(dashboard.headline).toContainText(headline);
-    await expect(page.locator('.gloss')).toContainText(gloss);
-    if (process.env.WIBER_PICTURES) await page.screenshot({ path: join(process.env.WIBER_PICTURES, `board-${name}.png`) });
+    for (const [name, headline, gloss] of [
+      ['sms', /jobs wait \(the group’s rate\)/, /rate 1\/2 s holds the jobs back/],
+      ['invoices', /a job has failed \d+ times: no tax id/, /cancel it/],
+      ['reports', /a worker hangs/, /restart it/],
+      ['thumbnails', /no worker for 5\sjobs/, /next worker/],
+      ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
+      ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /Next attempt in \d+\smin/],
+    ] as const) {
+      await dashboard.open(`/queues/${name}`);
+      await expect(dashboard.headline).toContainText(headline);
+      await expect(page.locator('.gloss')).toContainText(gloss);
+      if (process.env.WIBER_PICTURES) await page.screenshot({ path: join(process.env.WIBER_PICTURES, `board-${name}.png`) });
+    }
+  } finally {
+    isWorking = false;
+    await workers;
   }
   await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText('Queues');
   await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-12.*smtp is down/s);
@@ -86,8 +99,8 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await expectGoodLooks(page, 'board');
 
   const look = { headers: { authorization: `Bearer ${cluster.token('look')}` } };
-  const html = await (await request.get(failing.path, look)).text();
-  expect(html).toContain('every job has failed');
+  let html = '';
+  await expect.poll(async () => (html = await (await request.get(failing.path, look)).text())).toContain('every job has failed');
   for (const secret of ['smtp', 'user-1', '"to"', '&quot;to']) expect(html).not.toContain(secret);
   for (const path of ['errors', 'jobs?find=smtp', 'jobs?kind=1']) expect((await request.get(`/api/groups/mails/workers/${path}`, look)).status()).toBe(403);
 
@@ -191,12 +204,14 @@ test('lanes show their shares and why they wait, and schedules their runs', asyn
     if (round === 12) await add(1, () => 'bakery.1');
     for (const { receipt } of await pull(4)) await call('ack', { receipt });
   }
-  await expect(await request.put('/api/schedules/nightly', { data: { topic: 'exports', cron: '30 2 * * *', zone: 'Europe/Berlin' } })).toBeOK();
+  // The first run is about half a day away, whenever the test runs.
+  const hour = (new Date().getUTCHours() + 12) % 24;
+  await expect(await request.put('/api/schedules/nightly', { data: { topic: 'exports', cron: `30 ${hour} * * *`, zone: 'Europe/Berlin' } })).toBeOK();
   await dashboard.open(path);
   const rows = page.getByRole('region', { name: 'Who gets the workers' }).locator('tbody tr');
   await expect(rows).toContainText([/acme weight 3\d+\s%.*its turn/, /bakery \d+\s%/, /initech/, /umbrella.*the lane’s rate, \d+\smin more/]);
   await expect(rows.locator('.lane-runs i')).toHaveCount(80);
-  await expect(page.getByRole('region', { name: 'Schedules' })).toContainText(/nightly30 2 \* \* \* Europe\/Berlinneverin \d+/);
+  await expect(page.getByRole('region', { name: 'Schedules' })).toContainText(new RegExp(`nightly30 ${hour} \\* \\* \\* Europe/Berlinneverin \\d+`));
   await dashboard.press('pause initech');
   await expect(rows.nth(2)).toContainText('the lane is paused');
   await expectGoodLooks(page, 'board-lanes');

@@ -67,7 +67,7 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
     })
     .finally(() => process.kill(pid, 'SIGCONT'));
   // A split vote can put a term without a winner in between.
-  expect(await rendered(`term=${frozen.term + 1}&step=2`)).toMatch(new RegExp(`<h2>n\\d hears nothing from ${frozen.id}`));
+  await expect.poll(() => rendered(`term=${frozen.term + 1}&step=2`)).toMatch(new RegExp(`<h2>n\\d hears nothing from ${frozen.id}`));
   const steps = page.getByRole('navigation', { name: 'Steps' });
   if (second.term === frozen.term + 1) {
     await expect(page.locator('.replay-fan')).toContainText(/s of silence.*s of talk/);

@@ -3,7 +3,10 @@ import net from 'node:net';
 import { createInterface } from 'node:readline';
 import type { APIRequestContext } from '@playwright/test';
 import { expectGoodLooks } from '../fixtures/looks.ts';
-import { expect, test } from '../fixtures/test.ts';
+import { expect as expectSoon, test } from '../fixtures/test.ts';
+
+// A busy node judges its groups as rarely as every 15 s, and these pages ask again every one to three seconds.
+const expect = expectSoon.configure({ timeout: 20_000 });
 
 /** Joins a group on a raw socket. The member acknowledges nothing by itself. */
 async function join(port: number, topic: string, group: string, options = '') {
@@ -46,7 +49,7 @@ test('the list puts trouble first, filters, pages and creates', async ({ cluster
   await expect(names.nth(1)).toHaveText('orders.us');
   await dashboard.open();
   await expect(dashboard.attention).toContainText(/uploads is full.*export on orders.us: no worker/);
-  expect(await (await request.get('/topics?filter=orders.*')).text()).toContain('export 100, no member');
+  await expect.poll(async () => (await request.get('/topics?filter=orders.*')).text()).toContain('export 100, no member');
   await dashboard.open('/topics');
   await expectGoodLooks(page, 'topics');
 

@@ -16,8 +16,8 @@ test('a node’s page shows its log, names a slow disk, and outlives the node', 
   const leader = await cluster.startNodes();
   const id = cluster.ids.find((one) => one !== leader)!;
   await request.post('/dm/orders', { data: { message: 'secret body', message_id: '<u>first</u>' } });
-  const html = await (await request.get(`/nodes/${leader}`)).text();
-  expect(html).toContain('&lt;u&gt;first');
+  let html = '';
+  await expect.poll(async () => (html = await (await request.get(`/nodes/${leader}`)).text()), SOON).toContain('&lt;u&gt;first');
   expect(html).not.toContain('secret body');
   expect(await (await request.get('/nodes/n9')).text()).toContain('There is no such node');
 

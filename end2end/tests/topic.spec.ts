@@ -107,7 +107,7 @@ test('a message is found by offset, time, key and text', async ({ browser, clust
   await expect(detail).toContainText(/shop-598.*UTC\+5:30.*cluster time.*which took it.*Lamport time/s);
   await expect(detail.locator('a[href*="?index="]')).toBeVisible();
   await press('copy');
-  expect(await page.evaluate(() => navigator.clipboard.readText())).toBe(orders(598, 598)[0]!.text);
+  await expect.poll(() => page.evaluate(() => navigator.clipboard.readText())).toBe(orders(598, 598)[0]!.text);
   await page.goBack();
   await expect(tail).toHaveText('live');
 
