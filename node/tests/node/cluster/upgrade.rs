@@ -52,10 +52,10 @@ fn await_messages(publishers: &Publishers, more: usize) {
 }
 
 /// Publishes more than an index segment covers, so that each node writes one with a checkpoint.
-fn fill_index_segment(cluster: &Cluster) {
+fn fill_index_segment(cluster: &Cluster, name: &str) {
     let text = "x".repeat(1_000_000);
     for id in 0..75 {
-        cluster.await_answer(0, &format!("PUB large --id large-{id} {text}"), "OK ");
+        cluster.await_answer(0, &format!("PUB large --id {name}-{id} {text}"), "OK ");
     }
 }
 
@@ -66,6 +66,33 @@ fn index_segments(cluster: &Cluster, at: usize) -> BTreeMap<PathBuf, Vec<u8>> {
     let segments = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "part"));
     let read = |path: PathBuf| Some((path.clone(), fs::read(path).ok()?));
     segments.filter_map(read).collect()
+}
+
+/// Makes each node write a further index segment, and returns all segments of each node.
+fn add_index_segment(cluster: &Cluster, name: &str) -> [BTreeMap<PathBuf, Vec<u8>>; 3] {
+    let before = [0, 1, 2].map(|at| index_segments(cluster, at));
+    fill_index_segment(cluster, name);
+    [0, 1, 2].map(|at| {
+        wait_for("a new index segment", TIMEOUT, || {
+            let segments = index_segments(cluster, at);
+            let has_new = segments.keys().next_back() > before[at].keys().next_back();
+            has_new.then_some(segments)
+        })
+    })
+}
+
+/// Checks that a node has the `written` index segments unchanged. Meanwhile, cleaning may have cut the oldest ones, but not
+/// the newest, and its copies may have filled further ones.
+fn assert_segments_kept(cluster: &Cluster, at: usize, written: &BTreeMap<PathBuf, Vec<u8>>) {
+    let kept = index_segments(cluster, at);
+    let first_needed = kept.keys().next().min(written.keys().next_back());
+    for (path, bytes) in written {
+        assert!(
+            Some(path) < first_needed || kept.get(path) == Some(bytes),
+            "the release has rebuilt {}",
+            path.display()
+        );
+    }
 }
 
 /// Replaces the nodes, which run `from`, one by one under load. Kills the leader after each step.
@@ -100,21 +127,20 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, old, new, &publishers, &members);
     served.check_and_add(cluster);
-    let before = [0, 1, 2].map(|at| index_segments(cluster, at).len());
-    fill_index_segment(cluster);
-    let written = [0, 1, 2].map(|at| {
-        wait_for("a new index segment", TIMEOUT, || {
-            Some(index_segments(cluster, at)).filter(|segments| segments.len() > before[at])
-        })
-    });
+    // The deleted records of an archive take over a third of the first segment, so cleaning will cut that one.
+    if released_format() > 1 {
+        add_index_segment(cluster, "early");
+    }
+    let written = add_index_segment(cluster, "large");
     cluster.await_log_format(released_format());
 
     replace_nodes(cluster, new, old, &publishers, &members);
     served.check_and_add(cluster);
     // The first release cannot read later index segments, and rebuilds them from the log.
     if released_format() > 1 {
-        let kept = [0, 1, 2].map(|at| index_segments(cluster, at));
-        assert!(kept == written, "the release has rebuilt index segments");
+        for (at, segments) in written.iter().enumerate() {
+            assert_segments_kept(cluster, at, segments);
+        }
     }
 
     replace_nodes(cluster, old, new, &publishers, &members);
@@ -156,7 +182,7 @@ fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
     cluster.await_log_format(released_format());
     let mut served = Served::default();
     served.check_and_add(&cluster);
-    fill_index_segment(&cluster);
+    fill_index_segment(&cluster, "large");
     wait_for("retention cuts the log", TIMEOUT, || {
         (cluster.status(0)?["first_log_index"] != 0).then_some(())
     });
