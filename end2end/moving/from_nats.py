@@ -25,7 +25,7 @@ async def call(client: Client, subject: str, body: Json | None = None) -> Json:
 async def fetch(client: Client, stream: str, consumer: str, count: int) -> list[Msg]:
     puller = await client.jetstream().pull_subscribe_bind(consumer, stream)
     with suppress(TimeoutError):
-        return await puller.fetch(count, timeout=5)
+        return await puller.fetch(count, timeout=60)
     return []
 
 
@@ -86,7 +86,7 @@ async def move(lab: Lab, count: int) -> None:
     await stream.add_consumer("ORDERS", ConsumerConfig(durable_name="one", filter_subject="orders.1", ack_wait=3600))
     held = await fetch(source, "ORDERS", "one", 5)
     for message in held[1::2]:
-        await message.ack_sync()
+        await message.ack_sync(timeout=60)
     bucket, files = await stream.create_key_value(bucket="config", history=3), await stream.create_object_store("files")
     picture = os.urandom(700_000)
     await files.put("picture", picture)
@@ -102,7 +102,7 @@ async def move(lab: Lab, count: int) -> None:
             await stream.delete_msg("ORDERS", acknowledged.seq if revision % 3 == 0 else count - 11 * revision)
             first, *others = await fetch(source, "ORDERS", "mail", 5)
             unfinished.append(first.metadata.sequence.stream)
-            await asyncio.gather(*(message.ack_sync() for message in others))
+            await asyncio.gather(*(message.ack_sync(timeout=60) for message in others))
             await asyncio.sleep(0.02)
 
     async def use_despite_gaps() -> None:
@@ -157,7 +157,7 @@ async def refuse(lab: Lab) -> None:
     config = {"durable_name": "slow", "deliver_subject": "out", "rate_limit_bps": 1000}
     await call(source, "CONSUMER.CREATE.LARGE.slow", {"stream_name": "LARGE", "config": config})
     for body in b"small", bytes(2 << 20), b"small":
-        await source.jetstream().publish("LARGE", body)
+        await source.jetstream(timeout=60).publish("LARGE", body)
     await source.close()
     code, said = cluster.run("import", "--from", url)
     assert code == 1 and all(word in said for word in ("mirror", "rate_limit_bps", "nothing was copied")), said

@@ -93,7 +93,8 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
             json!({"field": "data", "before": "für ", "text": "Order 4711", "after": "!"})
         );
     }
-    enqueue(&home, "d", &json!({"text": "at 908150, order 815"}));
+    // A generated id could contain the number, too.
+    enqueue(&home, "d", &json!({"id": "last", "text": "at 908150, order 815"}));
     assert_eq!(
         all("find=815")["jobs"][0]["matched"]["before"],
         "at 908150, order "
@@ -206,7 +207,10 @@ fn the_lists_have_each_state_and_the_raised_error() {
         );
     }
     call(&home, "POST /api/queues/q/schedules/nightly/run", "", 200);
-    let listed = look(&home, "overview/schedules")["schedules"].take();
+    let listed = wait_for("the gateway knows the log format", TIMEOUT, || {
+        Some(look(&home, "overview/schedules")["schedules"].take())
+            .filter(|all| all[0]["name"] != "q/nightly")
+    });
     assert_eq!(each(&listed, "/name"), ["nightly", "nightly", "r/own"]);
     assert!(listed[0]["runs"][0]["state"] == "waiting" && !listed.to_string().contains("secret"));
     assert_eq!(

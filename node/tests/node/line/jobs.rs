@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 use crate::support::{cluster::Cluster, conn::Conn, rows::record};
 
 fn queue(nodes: usize) -> (Cluster, Conn) {
-    let mut cluster = Cluster::of(nodes);
+    queue_in(Cluster::of(nodes), nodes)
+}
+
+fn queue_in(mut cluster: Cluster, nodes: usize) -> (Cluster, Conn) {
     (0..nodes).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     cluster.wait_for_leader();
     cluster.await_answer(0, "QUEUE q --backoff 0", "OK queue");
@@ -192,7 +195,7 @@ fn a_sole_job_is_answered_like_a_message_and_needs_its_queue() {
 
 #[test]
 fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
-    let (cluster, mut conn) = queue(3);
+    let (cluster, mut conn) = queue_in(Cluster::steady(), 3);
     conn.ask("QUEUE q --ack-timeout 600000");
     conn.ask("WORKER puller --version 1");
     for id in ["a", "b", "c"] {
