@@ -292,12 +292,14 @@ impl Oracle {
                 inner.committed(world, who, &stored, crc);
             }
         }
-        if applied < inner.log.len() && std::mem::replace(&mut cursor.compared, applied) != applied {
+        // A node applies some entries in several steps. Between them, its state matches no state of the reference.
+        if applied < inner.log.len()
+            && !replica.state().is_walking()
+            && std::mem::replace(&mut cursor.compared, applied) != applied
+        {
             inner.compare_groups(world, who, replica);
             let state = replica.state();
-            if !state.is_walking()
-                && let Err(violation) = check(&state)
-            {
+            if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
             // A snapshot of format 1 already shows the effect of a later retention entry.
