@@ -18,7 +18,7 @@ const MAX_LINE_BYTES: usize = 1_024;
 /// Returns one line: the raised exception with the start of its message, and the innermost cause if a stack lists causes.
 /// Of a group of exceptions, it returns the first one. The line is empty if the error has no text.
 pub fn error_cause(error: &str, kind: Option<&str>) -> String {
-    let lines = raised(error);
+    let (lines, kind) = (raised(error), kind.filter(|kind| !kind.is_empty()));
     let causes_from = lines.iter().skip(1).position(|line| as_cause(line).is_some());
     let own = match causes_from {
         Some(before) if !lines.iter().any(|line| is_python_frame(line)) => &lines[..=before],
@@ -241,6 +241,11 @@ mod tests {
             );
             check(&stack, "Unpaid", "Unpaid: order 7, caused by Error: refused");
         }
+    }
+
+    #[test]
+    fn an_empty_kind_names_no_line() {
+        check("Connecting...\nOSError: refused", "", "OSError: refused");
     }
 
     #[test]
