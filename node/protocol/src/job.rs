@@ -292,6 +292,9 @@ pub struct JobRecord {
     /// The headers that the job's producer has added.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
+    /// Whether the job's producer has asked for no result to be kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_no_result: bool,
     /// Says why a job with steps does not get on, for example because the queue of its children has no worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,

@@ -91,6 +91,26 @@ fn a_wait_begins_before_its_queue_and_gets_the_whole_record() {
 }
 
 #[test]
+fn a_copy_keeps_its_result_only_if_the_original_does() {
+    let home = real_node("");
+    for (id, keep_ms, result) in [("usual", None, json!("r")), ("bare", Some(0), Value::Null)] {
+        post(
+            &home,
+            "",
+            &json!({"id": id, "text": "x", "keep_result_ms": keep_ms}),
+            200,
+        );
+        let copy = json!({"id": id, "new_id": format!("{id}-copy")}).to_string();
+        call(&home, "POST /api/queues/q/job/again", &copy, 200);
+        for _ in 0..2 {
+            attempt(&home, None, "ack", json!({"result": "r"}));
+        }
+        let job = get(&home, &format!("/{id}-copy"), 200);
+        assert_eq!((&job["state"], &job["result"]), (&json!("done"), &result));
+    }
+}
+
+#[test]
 fn a_socket_names_its_worker_and_sends_errors_and_results() {
     let home = real_node("");
     post(&home, "", &json!({"id": "j", "base64": "/w=="}), 200);

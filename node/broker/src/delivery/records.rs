@@ -267,6 +267,7 @@ impl Loaded {
             (record.text, record.base64) = shown(&data.body);
             if detail == Detail::Whole {
                 record.headers = data.headers.into_iter().filter(is_producers).collect();
+                record.keeps_no_result = self.view.keep_result_ms == 0;
             }
         }
         if let Some(result) = self.result.filter(|_| missing.is_none()) {

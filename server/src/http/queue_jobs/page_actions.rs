@@ -143,6 +143,7 @@ async fn again(
     }
     (options.name, options.priority) = (old.name, old.priority.unwrap_or(0));
     (options.max_deliveries, options.unique) = (old.max_deliveries, old.unique);
+    options.keep_result_ms = old.keeps_no_result.then_some(0);
     let mut copy = NewJob::new(asked.text.map_or(data, String::into_bytes)).options(options);
     old.headers.extend(
         old.content_type
