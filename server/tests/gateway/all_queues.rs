@@ -119,6 +119,16 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
 }
 
 #[test]
+fn the_id_of_a_duplicate_finds_the_stored_job() {
+    let home = real_node("");
+    for id in ["first", "second"] {
+        enqueue(&home, "q", &json!({"id": id, "unique": "u", "text": "x"}));
+    }
+    let found = search(|path| get(&home, path), "find=second");
+    assert_eq!(each(&found["exact"], "/job/id"), ["first"]);
+}
+
+#[test]
 fn the_lists_have_each_state_and_the_raised_error() {
     let home = real_node("");
     let states = [

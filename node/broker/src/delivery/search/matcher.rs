@@ -21,6 +21,15 @@ impl<'a> Matcher<'a> {
     }
 
     pub(super) fn matches(&mut self, job: &Loaded) -> bool {
+        self.matches_fields(job)
+            && self
+                .needle
+                .as_mut()
+                .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
+    }
+
+    /// Checks all conditions of the filter except its search text.
+    pub(super) fn matches_fields(&self, job: &Loaded) -> bool {
         let (record, filter) = (&job.view.record, self.filter);
         let last_ms = record
             .ended_ms
@@ -33,10 +42,6 @@ impl<'a> Matcher<'a> {
             && (filter.key.is_none() || filter.key == record.key)
             && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
             && (filter.until_ms.is_none() || last_ms.map(i64::cast_unsigned) <= filter.until_ms)
-            && self
-                .needle
-                .as_mut()
-                .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
     }
 
     /// Returns the first match of the search text, skipping matches inside a longer number, such as "12" in "3124". If

@@ -42,7 +42,7 @@ impl Replica {
         if filter.next.is_none() {
             next = Some(start);
             if let Some(id) = &filter.find {
-                scan.exact = self.exact_job(queue, id, &mut matcher).await?;
+                scan.exact = self.exact_job(queue, id, &matcher).await?;
             }
         }
         while let Some(mut before) = next {
@@ -79,7 +79,7 @@ impl Replica {
         &self,
         queue: &str,
         id: &str,
-        matcher: &mut Matcher<'_>,
+        matcher: &Matcher<'_>,
     ) -> Result<Option<Box<(i64, JobRecord)>>, FetchError> {
         let view = {
             let (state, id) = (self.complete_state().await?, id.to_owned());
@@ -93,7 +93,8 @@ impl Replica {
             .load_jobs(queue, Vec::from_iter(view), Detail::Listed)
             .await?
             .pop();
-        let job = job.filter(|job| matcher.matches(job));
+        // The id of a duplicate leads to a job whose texts do not contain that id.
+        let job = job.filter(|job| matcher.matches_fields(job));
         Ok(job.map(|job| Box::new((arrival_ms(&job).unwrap_or(0), job.into_record(Detail::Listed)))))
     }
 }
