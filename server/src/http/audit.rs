@@ -188,11 +188,14 @@ pub(super) fn note_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;
     };
+    // A group can be named `job`, and then has paths with the same ends.
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let is_of_group = route.is_some_and(|route| route.contains("/api/groups/"));
     let mut arguments = Arguments {
         line: line.clone(),
         query: listed_query(&request),
         body: Vec::new(),
-        names_job: JOB_REQUESTS.iter().any(|end| request.uri().path().ends_with(end)),
+        names_job: !is_of_group && JOB_REQUESTS.iter().any(|end| request.uri().path().ends_with(end)),
     };
     request.map(|body| {
         Body::new(body.map_frame(move |frame| {
