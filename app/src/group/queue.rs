@@ -57,7 +57,13 @@ impl Board {
     /// Returns whether the list may read too many jobs to be repeated every few seconds.
     fn is_costly(self) -> bool {
         const MAX_REREAD_JOBS: u64 = 5_000;
-        self.address.read().is_filtered() && self.count() > MAX_REREAD_JOBS
+        // These states have no index, so their few jobs are searched among all done ones.
+        let is_rare = matches!(
+            self.address.read().state,
+            Some(JobStatus::Cancelled | JobStatus::Lost)
+        );
+        (is_rare && self.counts.get().done > MAX_REREAD_JOBS)
+            || (self.address.read().is_filtered() && self.count() > MAX_REREAD_JOBS)
     }
 
     fn href(self, address: &Address) -> String {
