@@ -29,6 +29,8 @@ const TURN: Duration = Duration::from_secs(1);
 /// A new base is taken after this many failed reads of one file. Each further time needs three times as many, so that a place that
 /// lets no base be read does not fill up with them.
 const FAILED_READS: u32 = 3;
+/// After this time without a failed read, [`FAILED_READS`] are enough again.
+const CALM: Duration = Duration::from_hours(24);
 
 /// The greatest is read next.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,6 +117,7 @@ impl Follower<'_> {
         let (mut troubles, mut pause, mut due) = (Troubles::default(), TURN, Instant::now());
         let mut checksums = None::<(Moment, Vec<u32>)>;
         let (mut unread, mut failures, mut patience) = (None::<(Moment, String)>, 0, FAILED_READS);
+        let mut last_failure = Instant::now();
         while self.pause(std::mem::replace(&mut pause, TURN)) {
             let mut scrub = self.scrub.lock();
             let (base, list) = (scrub.base, Catalog::base_key(self.cluster_id, scrub.base, None));
@@ -155,6 +158,9 @@ impl Follower<'_> {
             troubles.note(&checked.map(drop), "files are read again");
             pause = period;
             if troubles.has_any() {
+                if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > CALM {
+                    patience = FAILED_READS;
+                }
                 // A new base does not help if the whole place fails.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
