@@ -14,18 +14,14 @@ use std::{
 
 use wiber_protocol::{
     ids::LogId,
-    jobs::{JobCounts, JobState, RESULTS_PREFIX},
+    jobs::{JobCounts, RESULTS_PREFIX},
     record::Batch,
     restore::RESTORE_FORMAT,
     upkeep::{ClusterLimits, Upkeep},
 };
 
 pub use self::records::{Address, Carrier};
-use crate::{
-    Change, Consumer, Key, State, Topic, dead_letter_topic,
-    jobs::{Phase, Slot},
-    restores::Stamp,
-};
+use crate::{Change, Consumer, Key, State, Topic, dead_letter_topic, jobs::Phase, restores::Stamp};
 
 /// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
 pub struct Export {
@@ -241,14 +237,8 @@ impl Export {
                 let mut counts = group.counts(key, &state.topics, state.clock_ms, None);
                 // Add the jobs that were cancelled during their delay. They never reached the group, so it has not
                 // counted them.
-                if let Some(number) = state.jobs.number_of(old).filter(|_| key.is_queue()) {
-                    let delayed = state
-                        .jobs
-                        .cards
-                        .within(number, Slot::Delayed(0)..Slot::Delayed(u64::MAX));
-                    counts.cancelled += delayed
-                        .filter(|(_, card)| card.state() == Some(JobState::Cancelled))
-                        .count() as u64;
+                if key.is_queue() {
+                    counts.cancelled += state.jobs.cancelled_delayed(old);
                 }
                 (
                     &*key.name,
