@@ -404,7 +404,12 @@ impl StatusSource for StatusBoard {
             let StorageStatus {
                 damage, lost_tail, ..
             } = self.repairs.status();
-            if let Some(reason) = damage.or(lost_tail) {
+            // A disk that hangs is named first, because no damage can be repaired until it works again.
+            let hang = self
+                .replica
+                .get()
+                .and_then(|replica| replica.out_of_service.borrow().disk_hangs.clone());
+            if let Some(reason) = hang.or(damage).or(lost_tail) {
                 return Err(reason);
             }
             let replica = self.replica.get().ok_or("this node is not in a cluster yet")?;

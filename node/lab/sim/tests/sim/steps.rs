@@ -7,12 +7,13 @@ use wiber_sim::{
 
 use crate::mutants::is_detected_as;
 
-const SEEDS: u64 = 4;
+/// In seed 170, the oracle looks at a node in the middle of an entry. In seed 259, a disk hangs while a file on it is damaged.
+const SEEDS: [u64; 6] = [0, 1, 2, 3, 170, 259];
 
 #[test]
 fn steps_signals_and_joins_hold_through_faults() {
     catch_panics();
-    for seed in 0..SEEDS {
+    for seed in SEEDS {
         let outcome = steps(Plan {
             seed,
             broken: None,
