@@ -91,9 +91,9 @@ fn a_wait_begins_before_its_queue_and_gets_the_whole_record() {
 }
 
 #[test]
-fn a_copy_keeps_its_result_only_if_the_original_does() {
+fn a_copy_asks_for_its_result_only_if_the_original_does() {
     let home = real_node("");
-    for (id, keep_ms, result) in [("usual", None, json!("r")), ("bare", Some(0), Value::Null)] {
+    for (id, keep_ms) in [("usual", None), ("bare", Some(0))] {
         post(
             &home,
             "",
@@ -102,11 +102,16 @@ fn a_copy_keeps_its_result_only_if_the_original_does() {
         );
         let copy = json!({"id": id, "new_id": format!("{id}-copy")}).to_string();
         call(&home, "POST /api/queues/q/job/again", &copy, 200);
-        for _ in 0..2 {
-            attempt(&home, None, "ack", json!({"result": "r"}));
+        for expected in [id.to_owned(), format!("{id}-copy")] {
+            let pull = r#"{"max":1,"wait_ms":20000}"#;
+            let job = call(&home, "POST /api/groups/q/workers/pull", pull, 200)["records"][0].take();
+            assert_eq!(job["id"], expected);
+            assert_eq!(
+                job.to_string().contains("result-ttl-ms"),
+                keep_ms.is_none(),
+                "{job}"
+            );
         }
-        let job = get(&home, &format!("/{id}-copy"), 200);
-        assert_eq!((&job["state"], &job["result"]), (&json!("done"), &result));
     }
 }
 
