@@ -2,7 +2,8 @@
 
 use wiber_sim::run::{Plan, catch_panics, restored};
 
-const SEEDS: u64 = 60;
+/// `./dev trials` runs 200.
+const SEEDS: u64 = 20;
 
 #[test]
 fn restored_nodes_overwrite_nothing_and_never_serve_a_second_history() {
