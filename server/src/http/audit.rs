@@ -224,9 +224,8 @@ impl Drop for Arguments {
     fn drop(&mut self) {
         if self.names_job {
             let arguments: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-            return self
-                .line
-                .edit(|entry| entry.describe(&listed([("queue", &arguments["queue"])])));
+            let queue = arguments.get("queue").map(|name| ("queue", name));
+            return self.line.edit(|entry| entry.describe(&listed(queue)));
         }
         // The page's own functions also take forms. Anything else may be a message.
         let is_form = self.body.contains(&b'=') && !self.body.contains(&b'"');
