@@ -217,7 +217,7 @@ pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<Listed> {
     let rows = chosen.map(|(at, of)| {
         let mut row = Listed::new(&of.queue, of.job.clone());
         if at < found.exact.len() {
-            row.remark = markup!("<div class=job-match><em>has this id</em></div>");
+            row.remark = markup!("<div class=job-match><em>is known by this id</em></div>");
         } else if let Some(hit) = &of.matched {
             let [before, text, after] = [&hit.before, &hit.text, &hit.after].map(|part| isolated(part));
             row.remark = markup!("<div class=job-match><em>found in its {}</em> <bdi>{before}<mark>{text}</mark>{after}</bdi></div>", hit.field; before, text, after);

@@ -69,7 +69,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         text_if(!is_applied(), "Enter searches. ")
             + &text_if(
                 is_applied() && board.is_costly(),
-                "This list does not update by itself. ",
+                "This list does not update by itself; Enter refreshes it. ",
             )
             + &text_if(state.is_none(), "All states, newest first. ")
             + &text_if(!name.is_empty(), format!("Named {}.", isolated(&name)))
