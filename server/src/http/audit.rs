@@ -188,7 +188,7 @@ pub(super) fn note_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;
     };
-    // A group can be named `job`, and then has paths with the same ends.
+    // Exclude the routes of groups: for a group named `job`, a path also ends in `/job/cancel`.
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_of_group = route.is_some_and(|route| route.contains("/api/groups/"));
     let mut arguments = Arguments {

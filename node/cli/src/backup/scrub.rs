@@ -29,7 +29,7 @@ const TURN: Duration = Duration::from_secs(1);
 /// A new base is taken after this many failed reads of one file. Each further time needs three times as many, so that a place that
 /// lets no base be read does not fill up with them.
 const FAILED_READS: u32 = 3;
-/// After this time without a failed read, [`FAILED_READS`] are enough again.
+/// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS`].
 const CALM: Duration = Duration::from_hours(24);
 
 /// The greatest is read next.
