@@ -70,6 +70,13 @@ test('one screen shows cause and effect, and neither layout nor focus moves', as
 test('what is pasted is published, and old data is marked', async ({ cluster, dashboard, page, expectedConsole }) => {
   expectedConsole.push(/net::ERR_CONNECTION_|Failed to fetch|WebSocket connection to .* failed/);
   const leader = await cluster.startNodes();
+  let [frames, hasArrived] = [0, false];
+  page.on('websocket', (socket) =>
+    socket.on('framereceived', ({ payload }) => {
+      frames++;
+      hasArrived ||= payload.includes('meanwhile');
+    }),
+  );
   const opened = page.waitForEvent('websocket', (socket) => socket.url().includes('/live/topic/'));
   await dashboard.openConversation(CONVO, 'carol');
   const records = `${cluster.url}/api/topics/${CONVO}/records`;
@@ -95,7 +102,9 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expect(page).toHaveTitle(/^Paused: /);
   const still = await page.getByRole('main').innerText();
   await ask(cluster.port(leader), `PUB ${CONVO} meanwhile`, /^OK /);
-  await page.waitForTimeout(1_200);
+  // Frames still arrive during the pause, and a page that is not paused would paint each of them.
+  const before = frames;
+  await expect.poll(() => hasArrived && frames > before + 3).toBe(true);
   expect(await page.getByRole('main').innerText()).toBe(still);
   await page.keyboard.press('p');
   await expect(dashboard.message('meanwhile')).toBeVisible();

@@ -110,7 +110,9 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
     // The page allows a second for the age of its figures.
-    await page.waitForTimeout(1_500);
+    const now = async () => ((await (await request.get('/api/cluster')).json()) as { at_ms: number }).at_ms;
+    const asked = Date.now();
+    await expect.poll(now).toBeGreaterThan(asked + 1_100);
     await post('queues/mails/jobs', mail('unseen', { name: 'remind', delay_ms: 3_600_000 }));
     await enter('button', 'Yes, cancel');
     await expect(jobs).toHaveText([/unseen/]);

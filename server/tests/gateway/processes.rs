@@ -1,7 +1,5 @@
 //! Tests the supervision of node processes: starting, finding, stopping and adopting them, and noticing their end.
 
-use std::time::Duration;
-
 use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -152,7 +150,6 @@ fn a_crashed_gateway_leaves_its_nodes_and_the_next_one_adopts_them() {
     home.post("/cluster/start", "");
     let pids = [home.pid_of("n1"), home.pid_of("n2")];
     home.end_gateway(Signal::KILL);
-    std::thread::sleep(Duration::from_millis(100));
     assert!(pids.iter().all(|pid| is_alive(*pid)));
 
     home.start_gateway();

@@ -1,12 +1,12 @@
 //! Helpers for tests of the client library against a cluster of real nodes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{sync::Semaphore, task::JoinHandle, time::timeout};
 use wiber_client::{Client, ClientOptions, Publish, Read, RecordLine};
 use wiber_protocol::config::ClusterConfig;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, TIMEOUT, wait_for};
 
 pub(crate) fn client(cluster: &Cluster) -> Client {
     let config = std::fs::read(cluster.config()).expect("a configuration");
@@ -32,6 +32,37 @@ pub(crate) fn kill_leader<T>(cluster: &mut Cluster, work: &[JoinHandle<T>]) {
     );
     cluster.wait_for_leader();
     cluster.start_node(leader);
+}
+
+/// Hands out the steps of some work, so that the work has begun and cannot have ended when a leader is killed.
+#[derive(Clone)]
+pub(crate) struct Pace(Arc<Semaphore>);
+
+impl Pace {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(0)))
+    }
+
+    /// Waits until the work may take its next step.
+    pub(crate) async fn step(&self) {
+        self.0.acquire().await.expect("it is never closed").forget();
+    }
+
+    /// Kills the leader `kills` times, spread over work of `steps` steps.
+    pub(crate) fn kill_leaders(&self, cluster: &mut Cluster, kills: usize, steps: usize) {
+        let share = (steps - 1) / kills;
+        for _ in 0..kills {
+            let leader = cluster.wait_for_leader();
+            self.0.add_permits(share);
+            wait_for("the work goes on", TIMEOUT, || {
+                (self.0.available_permits() < share * 9 / 10).then_some(())
+            });
+            cluster.kill(leader);
+            cluster.wait_for_leader();
+            cluster.start_node(leader);
+        }
+        self.0.add_permits(steps);
+    }
 }
 
 pub(crate) fn body(number: usize) -> Vec<u8> {

@@ -15,22 +15,25 @@ use wiber_client::{
 };
 
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::library::{all, body, client, in_time, kill_leader, publish_all};
+use crate::library::{Pace, all, body, client, in_time, publish_all};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binary_messages_are_stored_once_during_failovers() {
     const EACH: usize = 400;
     let mut cluster = Cluster::start(3);
+    let pace = Pace::new();
     let tasks: Vec<_> = (0..4)
         .map(|task| {
-            let client = client(&cluster);
-            tokio::spawn(async move { publish_all(&client, "t", task * EACH..(task + 1) * EACH).await })
+            let (client, pace) = (client(&cluster), pace.clone());
+            tokio::spawn(async move {
+                for number in task * EACH..(task + 1) * EACH {
+                    pace.step().await;
+                    publish_all(&client, "t", number..number + 1).await;
+                }
+            })
         })
         .collect();
-    for _ in 0..2 {
-        sleep(Duration::from_millis(100)).await;
-        kill_leader(&mut cluster, &tasks);
-    }
+    pace.kill_leaders(&mut cluster, 2, 4 * EACH);
     for task in tasks {
         in_time(task).await.expect("no panic");
     }
@@ -60,9 +63,11 @@ async fn binary_messages_are_stored_once_during_failovers() {
 async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_during_a_failover() {
     const EACH: u64 = 40;
     let mut cluster = Cluster::start(3);
-    let raise = async |client: Client| {
+    let pace = Pace::new();
+    let raise = async |client: Client, pace: Pace| {
         let mut end = 0;
         for _ in 0..EACH {
+            pace.step().await;
             loop {
                 let count = Publish::new("t", (end + 1).to_string())
                     .expect(end)
@@ -79,9 +84,10 @@ async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_du
             }
         }
     };
-    let tasks: Vec<_> = (0..3).map(|_| tokio::spawn(raise(client(&cluster)))).collect();
-    sleep(Duration::from_millis(50)).await;
-    kill_leader(&mut cluster, &tasks);
+    let tasks: Vec<_> = (0..3)
+        .map(|_| tokio::spawn(raise(client(&cluster), pace.clone())))
+        .collect();
+    pace.kill_leaders(&mut cluster, 1, usize::try_from(3 * EACH).unwrap());
     for task in tasks {
         in_time(task).await.expect("no panic");
     }
@@ -96,6 +102,7 @@ async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_du
 async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
     const RECORDS: usize = 900;
     let mut cluster = Cluster::start(3);
+    let pace = Pace::new();
     let subscriber = client(&cluster);
     let one = Subscribe::new("a.0").start(SubscribeStart::Beginning);
     let many = Subscribe::new("a.*").start(SubscribeStart::After(0));
@@ -114,9 +121,10 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
         }
         (records, losses)
     };
-    let publisher = client(&cluster);
+    let (publisher, paced) = (client(&cluster), pace.clone());
     let publishing = [tokio::spawn(async move {
         for number in 0..RECORDS {
+            paced.step().await;
             let message = Publish::new(format!("a.{}", number % 3), number.to_string()).deadline(TIMEOUT);
             publisher.send(&message).await.expect("published");
             // This topic does not match the pattern.
@@ -128,12 +136,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
             }
         }
     })];
-    let chaos = async {
-        for _ in 0..2 {
-            sleep(Duration::from_millis(150)).await;
-            tokio::task::block_in_place(|| kill_leader(&mut cluster, &publishing));
-        }
-    };
+    let chaos = async { tokio::task::block_in_place(|| pace.kill_leaders(&mut cluster, 2, RECORDS)) };
     let listening = async {
         tokio::join!(
             listen(one, RECORDS / 3),
@@ -177,6 +180,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
 async fn requests_are_answered_during_a_failover() {
     const REQUESTS: usize = 150;
     let mut cluster = Cluster::start(3);
+    let pace = Pace::new();
     let servers: Vec<_> = (0..2)
         .map(|_| {
             let client = client(&cluster);
@@ -199,16 +203,16 @@ async fn requests_are_answered_during_a_failover() {
         }
     })
     .await;
-    let asking = [tokio::spawn(async move {
+    let paced = pace.clone();
+    let asking = tokio::spawn(async move {
         for number in 0..REQUESTS {
+            paced.step().await;
             let reply = asker.request("shout", format!("hi {number}"), TIMEOUT).await;
             assert_eq!(reply.expect("a reply").text, format!("HI {number}"));
         }
         asker
-    })];
-    sleep(Duration::from_millis(200)).await;
-    kill_leader(&mut cluster, &asking);
-    let [asking] = asking;
+    });
+    pace.kill_leaders(&mut cluster, 1, REQUESTS);
     let asker = in_time(asking).await.expect("no panic");
     for server in servers {
         assert!(!server.is_finished());

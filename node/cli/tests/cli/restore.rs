@@ -173,9 +173,10 @@ fn a_reader_of_a_pattern_finds_the_messages_before_a_restore_by_their_time() {
     let file = cluster.path("backup").display().to_string();
     cluster.ok("pub old message");
     cluster.stdout_of(&["backup", &file]);
-    let since = chrono::Utc::now().to_rfc3339();
-    thread::sleep(std::time::Duration::from_millis(100));
     cluster.ok("pub news.a wanted");
+    let wanted: serde_json::Value = serde_json::from_str(&cluster.ok("history news.a --json")).unwrap();
+    let time = std::time::Duration::from_secs_f64(wanted["corrected_ts"].as_f64().unwrap() - 0.001);
+    let since = (chrono::DateTime::UNIX_EPOCH + time).to_rfc3339();
     for _ in 0..3 {
         cluster.stdout_of(&["restore", &file, "--topic", "old", "--replace"]);
     }

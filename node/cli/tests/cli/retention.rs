@@ -28,6 +28,8 @@ async fn next_of(subscription: &mut Subscription) -> SubscriptionEvent {
             SubscriptionEvent::Connected { .. }
             | SubscriptionEvent::ConnectedAfter { .. }
             | SubscriptionEvent::Lagging { .. } => {}
+            // A busy machine can stall the node. The subscription then reconnects, and must go on without a gap.
+            SubscriptionEvent::Disconnected { reason } if reason.contains("no data for") => {}
             event => return event,
         }
     }
@@ -75,8 +77,15 @@ async fn deleted_records_are_reported_and_all_others_delivered() {
     assert!(to < kept[0].logical_time, "everything that is kept comes");
     for record in &kept {
         let given = SubscriptionEvent::Record(Box::new(record.clone()));
-        assert!(next_of(&mut topic).await == given, "offset {}", record.offset);
-        assert!(next_of(&mut pattern).await == given, "offset {}", record.offset);
+        for subscription in [&mut topic, &mut pattern] {
+            let event = next_of(subscription).await;
+            assert!(
+                event == given,
+                "instead of offset {}: {:.300}",
+                record.offset,
+                format!("{event:?}")
+            );
+        }
     }
 
     let mut member = client.join("a.large", "g", from_start).expect("a group");

@@ -220,10 +220,14 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
             assert_eq!(cluster.post(at, "/faults/set", &fault).expect("an answer").0, 200);
         }
     };
+    let leader = cluster.wait_for_leader();
     slow_disks(5_000);
     // One flush takes only as long as the timeout. So the delivery must wait behind another one.
     let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
-    sleep(Duration::from_secs(1)).await;
+    wait_for("the leader flushes", TIMEOUT, || {
+        let status = cluster.status(leader)?;
+        (status["last_log_index"].as_u64() > status["flushed_index"].as_u64()).then_some(())
+    });
     let batch = consumer.batch().max_messages(1).expires(2 * TIMEOUT);
     let mut messages = batch.messages().await.unwrap();
     cluster.await_log_line(0, "cannot deliver for the consumer worker");
