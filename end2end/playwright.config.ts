@@ -19,15 +19,17 @@ export default defineConfig({
   // Each worker runs three nodes, a gateway and a browser.
   workers: Math.max(1, Math.floor(availableParallelism() / 4)),
   retries: 0,
-  timeout: 60_000,
+  // These limits only end a test that hangs. A test of a promised time names that time itself.
+  timeout: 120_000,
+  expect: { timeout: 15_000 },
   reporter: [['list'], ['html', { open: 'never' }]],
   use: {
     browserName: 'chromium',
     viewport: { width: 1440, height: 900 },
     locale: 'en-GB',
     screenshot: 'only-on-failure',
-    // Snapshots copy the whole page at every step, which CI has no time for.
-    trace: { mode: 'retain-on-failure', screenshots: false, snapshots: process.env.CI !== 'true' },
+    // Snapshots copy the whole page at every step, which is slow. `--trace on` takes them.
+    trace: { mode: 'retain-on-failure', screenshots: false, snapshots: false },
     launchOptions: {
       executablePath: installed,
       args: [
@@ -42,6 +44,8 @@ export default defineConfig({
   },
   projects: [
     { name: 'browser', testDir: 'tests' },
+    { name: 'readme', testDir: 'readme' },
+    { name: 'leptos', testDir: 'leptos' },
     { name: 'cost', testDir: 'cost', fullyParallel: false },
     { name: 'installed', testDir: 'installed' },
     { name: 'pictures', testDir: 'pictures' },

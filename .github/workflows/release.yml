@@ -42,7 +42,7 @@ jobs:
           if-no-files-found: error
           overwrite: true
       - if: matrix.runner == 'ubuntu-24.04'
-        run: WIBER_BINARIES="$PWD/target/release" ./dev docs
+        run: WIBER_BINARIES="$PWD/target/shipped" ./dev docs
       - if: matrix.runner == 'ubuntu-24.04'
         uses: actions/upload-pages-artifact@v4
         with: { path: target/site, retention-days: 30 }

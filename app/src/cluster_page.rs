@@ -124,7 +124,7 @@ fn Lede(facts: Facts) -> impl IntoView {
                 {each_name(facts.outvoted, |id| trouble(prefixed("/time"), format!("{id}’s clock is wrong.")))}
                 {explanation}
             </p>
-            <p class="tour-invite"><i>"Wiber is a replicated job queue and message log. "</i><a class="needs-wasm" href=prefixed("/?tour=1")>"Take the tour"</a></p>
+            <p class="tour-invite"><i>"Wiber is a fault-tolerant messaging system. "</i><a class="needs-wasm" href=prefixed("/?tour=1")>"Take the tour"</a></p>
             <p class="vh" role="status">{spoken}</p>
         </div>
     }

@@ -1,6 +1,6 @@
 # The settings of Zensical. build.py copies this file next to the prepared pages.
 site_name: Wiber
-site_description: A job queue and message log that you host yourself
+site_description: A fault-tolerant messaging system that you can see inside
 docs_dir: pages
 site_dir: site
 copyright: MIT OR Apache-2.0

@@ -34,7 +34,7 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
     await page.screenshot({ path: `${FOLDER}/${name}-${colorScheme}.png` });
   };
   await page.evaluate(() => window.scrollTo(0, 0));
-  await picture('cluster', 'light');
+  for (const theme of ['dark', 'light'] as const) await picture('cluster', theme);
   await dashboard.open('/timeline');
   await dashboard.pause();
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
@@ -61,16 +61,16 @@ test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) =
   await expect(page.getByRole('link', { name: /^dead, / })).toBeVisible({ timeout: 150_000 });
   await expect(page.getByRole('main')).toContainText('1.5.0', { timeout: 90_000 });
   await expect(dashboard.headline).toContainText('attention');
-  const picture = async (name: string, path: string, colorScheme: 'light' | 'dark' = 'light') => {
-    await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
+  const picture = async (name: string, path: string) => {
+    await page.emulateMedia({ colorScheme: 'light', reducedMotion: 'reduce' });
     await page.mouse.move(0, 0);
     await dashboard.open(path);
     const { y, height } = (await page.getByRole('main').boundingBox())!;
-    await page.screenshot({ path: `${FOLDER}/${name}-${colorScheme}.png`, fullPage: true, clip: { ...clip, height: Math.min(y + height, 1_100) } });
+    await page.screenshot({ path: `${FOLDER}/${name}-light.png`, fullPage: true, clip: { ...clip, height: Math.min(y + height, 1_100) } });
   };
   await picture('queues', '/queues');
   await picture('queue', '/queues/sample.mails');
-  for (const theme of ['light', 'dark'] as const) await picture('job', '/queues/sample.invoices/job?id=invoice-4715', theme);
+  await picture('job', '/queues/sample.invoices/job?id=invoice-4715');
 });
 
 test.describe('with false clocks', () => {

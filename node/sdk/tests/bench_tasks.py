@@ -1,4 +1,4 @@
-"""For `./dev bench-tasks`: compares two processes with one, tasks with plain handlers, and children with plain jobs.
+"""For `./dev bench tasks`: compares two processes with one, tasks with plain handlers, and children with plain jobs.
 
 On a private node, a worker gets a paused backlog, and is timed from the resumption to the last job's end.
 The rivals take turns.

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 SDK = Path(__file__).parent.parent
 ROOT = SDK.parent.parent
-BINARIES = Path(os.environ.get("WIBER_BINARIES", ROOT / "target/release"))
+BINARIES = Path(os.environ.get("WIBER_BINARIES", ROOT / "target/debug"))
 PATIENCE = 60
 
 

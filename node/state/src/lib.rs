@@ -325,7 +325,7 @@ impl State {
         self.index.check(self.next_index())
     }
 
-    /// In a debug build, panics if [`Self::check`] fails. `turn` is a counter of entries. The check runs only for every
+    /// In a build for tests, panics if [`Self::check`] fails. `turn` is a counter of entries. The check runs only for every
     /// nth entry, where n grows with the state's size, so the average cost per entry stays constant. A state larger
     /// than `MAX_BYTES` is never checked.
     fn debug_check(&self, turn: u64) {
@@ -333,7 +333,7 @@ impl State {
         const MAX_BYTES: u64 = 64 << 10;
         // Skip this check while a mutant is enabled. The mutant exists to test the simulation's oracles, so this check
         // must not catch the bug first.
-        if cfg!(debug_assertions) && !mutant::is_any_broken() {
+        if mutant::CHECKS_ITSELF && !mutant::is_any_broken() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
             if bytes <= MAX_BYTES
                 && turn.is_multiple_of(1 + bytes / BYTES_PER_TURN)

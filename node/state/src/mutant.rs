@@ -5,6 +5,9 @@
 
 use crate::Invariant;
 
+/// Whether the state checks its own consistency while it works. The build of `./dev run` and of the tests does.
+pub(crate) const CHECKS_ITSELF: bool = cfg!(any(test, feature = "mutants"));
+
 /// A deliberate bug that breaks one guarantee. The simulated disk has more such bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {

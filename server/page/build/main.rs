@@ -37,7 +37,7 @@ fn main() -> anyhow::Result<()> {
     table.write()
 }
 
-/// Returns whether to build the wasm module. That takes minutes, so debug builds (tests and lints) leave it out.
+/// Returns whether to build the wasm module. That takes minutes, so a debug build leaves it out unless `./dev` asks for it.
 fn wants_wasm() -> anyhow::Result<bool> {
     println!("cargo::rerun-if-env-changed=WIBER_BUILD_PAGE");
     match env::var("WIBER_BUILD_PAGE").unwrap_or_default().as_str() {

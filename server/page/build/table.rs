@@ -1,7 +1,7 @@
 //! Compresses the page's files, and writes the Rust table that embeds them.
 
 use std::{
-    fs,
+    env, fs,
     io::Write as _,
     path::{Path, PathBuf},
 };
@@ -44,7 +44,11 @@ impl Table {
         let mut compressed = Vec::new();
         // The font format is compressed already.
         if !content_type.starts_with("font/") {
-            for (encoding, bytes) in [("br", brotli(bytes)?), ("gzip", gzip(bytes)?)] {
+            // The best quality takes half a minute for all files, so a debug build keeps it for the first page's code.
+            let is_best =
+                env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
+            let quality = if is_best { 11 } else { 5 };
+            for (encoding, bytes) in [("br", brotli(bytes, quality)?), ("gzip", gzip(bytes)?)] {
                 compressed.push(format!("({encoding:?}, {})", self.include(encoding, &bytes)?));
             }
         }
@@ -95,9 +99,13 @@ fn hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..16].to_owned()
 }
 
-fn brotli(mut bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+fn brotli(mut bytes: &[u8], quality: i32) -> std::io::Result<Vec<u8>> {
     let mut compressed = Vec::new();
-    brotli::BrotliCompress(&mut bytes, &mut compressed, &BrotliEncoderParams::default())?;
+    let parameters = BrotliEncoderParams {
+        quality,
+        ..BrotliEncoderParams::default()
+    };
+    brotli::BrotliCompress(&mut bytes, &mut compressed, &parameters)?;
     Ok(compressed)
 }
 

@@ -137,10 +137,11 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         .env("CARGO_ENCODED_RUSTFLAGS", flags)
-        // `cargo clippy` sets this variable.
-        .env_remove("RUSTC_WORKSPACE_WRAPPER");
-    // These variables describe the gateway's target, and would mislead the build scripts of the page's dependencies.
-    for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"CARGO_CFG_")) {
+        // The path of a wrapper would change the page's hash. `cargo clippy` sets one, too.
+        .env("RUSTC_WORKSPACE_WRAPPER", "");
+    // These variables describe the gateway's build, and would mislead the page's dependencies.
+    let misleads = |name: &str| name.starts_with("CARGO_CFG_") || name.starts_with("LEPTOS_");
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(misleads)) {
         cargo.env_remove(name);
     }
     run(&mut cargo)?;

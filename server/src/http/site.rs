@@ -1,7 +1,7 @@
 //! The files of the web page: wasm, script, stylesheet, fonts.
 //!
 //! The files are part of the executable ([`embedded`]). If `LEPTOS_SITE_ROOT` is set, they come from that folder instead.
-//! cargo-leptos sets this variable in `./dev watch`.
+//! cargo-leptos sets this variable.
 
 mod embedded;
 
@@ -46,7 +46,7 @@ pub(crate) fn page_files() -> PageFiles {
         ),
         None => (
             embedded::paths().map(str::to_owned).collect(),
-            "build the gateway with --release or with WIBER_BUILD_PAGE=1",
+            "build the gateway with ./dev run, with --release or with WIBER_BUILD_PAGE=1",
         ),
     };
     let find = |extension: &str| {

@@ -104,7 +104,7 @@ pub(super) fn error() -> Value {
             "error": {"type": "string", "description": "With `job_dead`: the last error of a worker, or an empty text."},
             "max_bytes": number("With `too_large`: the maximum size of a message."),
             "max": number("With `too_many_topics`, `too_many_tracked` and `too_many_delayed`: the limit."),
-            "status": number("From the eight older server functions: the HTTP status."),
+            "status": number("From the server functions of the lifecycle API: the HTTP status."),
         },
     })
 }

@@ -1,4 +1,4 @@
-//! `./dev soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry or sleep at once. Fails if the
+//! `./dev bench soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry or sleep at once. Fails if the
 //! nodes grow with the former, or get large or slow with the latter. `records.rs` does the same for jobs that are kept, and
 //! `children.rs` for one large join.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]

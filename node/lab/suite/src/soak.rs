@@ -1,4 +1,4 @@
-//! `./dev soak`: runs three nodes and a gateway under churn, and fails if their memory, descriptors, threads or files keep
+//! `./dev bench soak`: runs three nodes and a gateway under churn, and fails if their memory, descriptors, threads or files keep
 //! growing.
 //!
 //! Every activity leaves nothing behind, or stays within a bound that it reaches early. So after a warm-up, whatever

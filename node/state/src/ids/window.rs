@@ -112,8 +112,8 @@ impl DedupWindow {
     /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Returns `None`
     /// for a new id. `scope` separates the topic's ids from those of a deleted topic with the same name.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
-        debug_assert!(
-            record.extras().stream_message.is_none(),
+        assert!(
+            !crate::mutant::CHECKS_ITSELF || record.extras().stream_message.is_none(),
             "its content is not remembered"
         );
         let key = key(record, scope);

@@ -78,9 +78,8 @@ fn a_violation_names_its_consumer() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
 #[should_panic = "is inconsistent: the order or the counts of the delayed records"]
-fn a_debug_build_checks_while_it_applies() {
+fn a_build_for_tests_checks_while_it_applies() {
     let mut state = State::default();
     state.delayed.weight = 1;
     apply(&mut state, 1, Vec::new());

@@ -1,8 +1,5 @@
 //! A build profile can turn assertions off for one crate, and all other tests would still pass.
 
-// In CI, clippy compiles the tests. This one must fail there if the whole profile loses its assertions.
-#![cfg(any(debug_assertions, clippy))]
-
 use std::error::Error;
 
 use validit::{Valid, Validate};
@@ -16,6 +13,7 @@ impl Validate for Broken {
 }
 
 #[test]
+#[ignore = "needs the validator: ./dev test simulation"]
 #[should_panic(expected = "a broken invariant")]
 fn the_validator_of_the_raft_engine_is_on() {
     let Broken(()) = *Valid::new(Broken(()));

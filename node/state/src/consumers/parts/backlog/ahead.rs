@@ -39,7 +39,9 @@ impl Ahead {
             && let Some(known) = self.offsets.into_iter().find(is_next)
         {
             let known = Some(known).filter(|known| *known < offsets.end);
-            debug_assert_eq!(known, topic.next_in_lane(parts, lane, offsets));
+            if crate::mutant::CHECKS_ITSELF {
+                assert_eq!(known, topic.next_in_lane(parts, lane, offsets));
+            }
             return known;
         }
         if parts == 0 || &**lane == NO_KEY_LANE {

@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+# The benchmarks. They measure the build of `cargo install`.
+
+bench() {
+  case ${1:-} in
+    page) bench_page "${@:2}" ;;
+    growth) build_release; python3 -B end2end/growth "${@:2}" ;;
+    tasks) build_release; PYTHONPATH=node/sdk/python python3 -B node/sdk/tests/bench_tasks.py "${@:2}" ;;
+    node-tasks) need_npm; build_release; build_typescript; PATH=$binaries:$PATH node node/sdk/build/bench-tasks.mjs "${@:2}" ;;
+    *) bench_suite "$@" ;;
+  esac
+}
+
+# Not a `step`: its figures are its output, and Ctrl-C must reach it.
+bench_suite() {
+  build_release
+  if has npm; then
+    need_npm
+    step typescript "Building the TypeScript library" build_typescript
+  fi
+  step suite "Building the measuring suite" cargo build --release $locked -p wiber -p wiber-suite
+  [ -z "${WIBER_BENCH_DIR:-}" ] || WIBER_BENCH_DIR=$(from_caller "$WIBER_BENCH_DIR")
+  exec target/release/wiber-bench-suite "$@"
+}
+
+bench_page() {
+  build_release
+  need_npm
+  need_chromium
+  playwright_project cost "$@"
+}

@@ -1,0 +1,79 @@
+# shellcheck shell=bash
+# Builds the programs, the packages and the manual.
+
+programs=$root/target/debug
+# The three programs that the tests from outside use.
+binaries=${WIBER_BINARIES:-$programs}
+export WIBER_BINARIES=$binaries
+
+# The build of `./dev run` and of the tests. With an example among the targets, cargo chooses the features that the tests
+# need, so `cargo test` compiles none of these crates again.
+build_programs() {
+  need_rust
+  export WIBER_BUILD_PAGE=1
+  step binaries "Building the node, the gateway with its page, and the wiber command (9 to 15 minutes the first time on two cores)" \
+    cargo_programs
+}
+
+cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-gateway --example hello; }
+
+# The build of `cargo install`, for measurements.
+build_release() {
+  need_rust
+  step release "Building the three programs for speed (15 to 27 minutes the first time on two cores)" cargo build --release $locked -p wiber
+  [ "$binaries" != "$programs" ] || binaries=$root/target/release
+  WIBER_BINARIES=$binaries
+}
+
+build_typescript() { (cd node/sdk && node_modules/.bin/tsc --project typescript && node_modules/.bin/tsc); }
+
+package() {
+  need_rust
+  find_old_glibc
+  if has npm; then need_npm node/sdk; fi
+  if has_python_3_11; then need_package_tools; fi
+  # The wheel claims this version. By default, C code would be compiled for the newest macOS.
+  [ "$(uname -s)" != Darwin ] || export MACOSX_DEPLOYMENT_TARGET=11.0
+  step shipped "Building the three programs with all optimisations" \
+    env WIBER_GLIBC="$glibc" cargo build $locked --profile shipped -p wiber
+  WIBER_BINARIES=target/shipped step package "Making the packages" make_packages
+  try_packages
+}
+
+make_packages() {
+  rm -rf node/sdk/typescript/dist
+  if has npm; then node/sdk/node_modules/.bin/tsc --project node/sdk/typescript || return; fi
+  config/package/build
+}
+
+# try_packages [FURTHER-TESTS]
+try_packages() {
+  if [ "${CI:-}" = true ] || has_python_3_11; then
+    need_package_tools
+    step try-packages "Installing the packages and running their programs" env WIBER_GLIBC="$glibc" \
+      "$package_tools/bin/python" -m pytest --quiet -rs -p no:cacheprovider -o tmp_path_retention_policy=failed end2end/installed "$@"
+  else
+    say "The packages were not tried: that needs Python 3.11 with venv"
+  fi
+}
+
+docs() {
+  has_python_3_11 || die "The site needs Python 3.11 with venv."
+  [ "$binaries" != "$programs" ] || build_programs
+  need_site_tools
+  make_site
+}
+
+make_site() {
+  step site "Building the manual's site, and checking its links" \
+    "$site_tools/bin/python" -B config/site/build.py "$binaries" target/site
+}
+
+pictures() {
+  begin
+  build_programs
+  need_npm
+  need_chromium
+  step pictures "Taking the pictures" playwright_project pictures
+  finish
+}

@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# Checks formatting, lints and types.
+
+check() {
+  begin
+  test_lints
+  finish
+}
+
+test_lints() {
+  check_without_compiling
+  if can_use_python "the lints of Python and of the libraries"; then
+    need_library_tools
+    need_nats_server
+    step typescript "Building the TypeScript library" build_typescript
+    step libraries-lint "Lints and types of the Python and TypeScript libraries" check_libraries
+    step python-lint "Lints and types of the other tests in Python" \
+      check_python end2end/{machines,moving,growth,nats/sequences,nats/nats-server} node/broker/src/cron
+  fi
+  step clippy "Lints, native" clippy
+  step clippy-wasm "Lints, wasm" clippy -p wiber-frontend --target wasm32-unknown-unknown
+}
+
+clippy() {
+  [ "${CI:-}" != true ] || export CARGO_INCREMENTAL=0
+  WIBER_BUILD_PAGE=0 cargo clippy $locked "$@" --all-targets -- -D warnings
+}
+
+check_without_compiling() {
+  need_rust
+  need_component rustfmt fmt
+  need_component clippy clippy
+  need_wasm_target
+  need_npm
+  step fmt "Formatting" cargo fmt --all --check
+  step tsc "Types of the browser tests" tsc --noEmit --project end2end
+  step client-deps "Dependencies of the client library" check_client_dependencies
+  if has micromamba; then
+    need_conda actionlint "$tools/actionlint-$actionlint_version" "actionlint=$actionlint_version"
+    step workflow "The release workflow" "$tools/actionlint-$actionlint_version/bin/actionlint" .github/workflows/release.yml
+    need_conda shellcheck "$tools/shellcheck-$shellcheck_version" "shellcheck=$shellcheck_version"
+    step scripts "The scripts of ./dev" "$tools/shellcheck-$shellcheck_version/bin/shellcheck" \
+      --severity warning --exclude SC2048 --external-sources --check-sourced dev .ci/run .cargo/compile
+  else
+    say "Skipping the lints of the release workflow and of the scripts: they need micromamba"
+  fi
+  if find_cargo_deny; then
+    step deny "Licences, sources and banned crates" cargo deny $locked check bans licenses sources
+    # The database of advisories comes from the network and changes daily, so it must not decide a run of CI.
+    if [ "${CI:-}" != true ] && cargo deny fetch db >/dev/null 2>&1; then
+      step advisories "Known vulnerabilities" cargo deny check advisories
+    else
+      say "Skipping known vulnerabilities: this is CI, or the advisory database cannot be downloaded"
+    fi
+  else
+    say "Skipping cargo-deny: it is not installed, and no prebuilt one can be downloaded"
+    printf '%22s%-22s skipped\n' "" deny >>"$logs/timings"
+  fi
+  # These take minutes to build and seconds to run: whoever has them runs them.
+  if has leptosfmt; then step leptosfmt "leptosfmt" leptosfmt --check app/src; fi
+  if has typos; then step typos "typos" typos; fi
+  if has cargo-machete; then step machete "cargo-machete" cargo machete; fi
+}
+
+# Fails if the client library depends on a crate that only the `wiber` command needs.
+check_client_dependencies() {
+  local tree
+  tree=$(cargo tree $locked -p wiber-client -e normal --prefix none) || return
+  if grep -E '^(clap|clap_complete|hdrhistogram|chrono) ' <<<"$tree"; then
+    echo "The client library must not depend on these crates: \`cargo tree -p wiber-client -i <crate>\` shows why one of them does."
+    return 1
+  fi
+}
+
+check_libraries() {
+  ruff check --no-cache node/sdk config/package end2end/installed &&
+    ruff format --no-cache --check node/sdk config/package end2end/installed &&
+    mypy --strict --cache-dir target/mypy --python-version 3.10 node/sdk/python/wiber &&
+    MYPYPATH=node/sdk/python mypy --strict --cache-dir target/mypy node/sdk/tests config/package/*.py end2end/installed/*.py &&
+    (cd node/sdk && biome ci --error-on-warnings && tsc)
+}
+
+check_site() {
+  ruff check --no-cache config/site && ruff format --no-cache --check config/site &&
+    mypy --strict --cache-dir target/mypy-site --python-executable "$site_tools/bin/python" config/site/*.py &&
+    pytest --quiet -p no:cacheprovider config/site
+}
+
+check_python() {
+  local folder
+  for folder in "$@"; do
+    "$nats_tools/ruff" check --no-cache "$folder" && "$nats_tools/mypy" --strict --cache-dir target/mypy "$folder" || return
+  done
+}

@@ -1,0 +1,87 @@
+# shellcheck shell=bash
+# Runs the steps of `./dev`. A step says what it does, keeps its output in target/dev/<step>.log, and notes its time.
+
+logs=$root/target/dev
+not_awaited=""
+
+say() { printf '\n==> %s\n' "$*"; }
+
+die() { printf '\ndev: %s\n' "$*" >&2; exit 1; }
+
+refuse() { printf 'dev: %s\n\n' "$*" >&2; usage >&2; exit 2; }
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+# A path the caller gave relative to where they stand.
+from_caller() { case $1 in /*) echo "$1" ;; *) echo "$caller_dir/$1" ;; esac; }
+
+# recorded NAME COMMAND...: runs it, and notes its wall and processor time.
+recorded() {
+  local name=$1 times=$logs/$1.$$.time status=0 TIMEFORMAT='%0R %0U %0S' wall user system
+  shift
+  # In a subshell of its own, `time` does not count other steps that end meanwhile.
+  ({ time { ("$@") </dev/null 2>&1; }; } 2>"$times") || status=$?
+  read -r wall user system <<<"$(tail -n 1 "$times")"
+  rm "$times"
+  printf '%6d s %9d s  %-22s %s\n' "$wall" $((user + system)) "$name" "$([ "$status" = 0 ] && echo ok || echo FAILED)" >>"$logs/timings"
+  return "$status"
+}
+
+# step NAME WHAT COMMAND...: runs it, shows and keeps its output.
+step() {
+  local name=$1 what=$2
+  shift 2
+  mkdir -p "$logs"
+  say "$what"
+  recorded "$name" "$@" | tee "$logs/$name.log" || die "this failed: $what (log: target/dev/$name.log)"
+}
+
+# ahead NAME COMMAND...: starts a step in the background. `await NAME WHAT` waits for it and shows its output.
+ahead() {
+  # Job control gives the step a process group, which `end_ahead` can end as a whole.
+  set -m
+  recorded "$@" >"$logs/$1.log" 2>&1 &
+  set +m
+  printf -v "ahead_$1" %s $!
+  not_awaited="$not_awaited $1"
+  trap end_ahead EXIT
+  trap 'exit 130' INT TERM HUP
+}
+
+await() {
+  local pid=ahead_$1 status=0
+  say "$2"
+  wait "${!pid}" || status=$?
+  not_awaited=${not_awaited/ $1/}
+  cat "$logs/$1.log"
+  [ "$status" = 0 ] || die "this failed: $2 (log: target/dev/$1.log)"
+}
+
+end_ahead() {
+  local pid name
+  for pid in $(jobs -pr); do kill -- "-$pid" 2>/dev/null || true; done
+  for name in $not_awaited; do
+    say "The end of target/dev/$name.log, from a step in the background"
+    tail -n 30 "$logs/$name.log"
+  done
+}
+
+# Runs a command with the processor time that nothing else needs.
+idly() { nice -n 19 "$@"; }
+
+begin() { mkdir -p "$logs"; rm -f "$logs/timings" "$logs"/*.time; }
+
+# The times of the steps, then the result lines of the runners themselves.
+finish() {
+  local log
+  say "Time per step"
+  printf '%8s %11s\n' wall processor
+  cat "$logs/timings"
+  awk '$2 == "s" { sum += $3 } END { printf "%18d s  all steps\n", sum }' "$logs/timings"
+  for log in rust slow-rust sim simulation seeds wasm readme browser slow-browser libraries slow-libraries; do
+    grep -q " $log " "$logs/timings" || continue
+    say "Results: $log"
+    sed $'s/\x1b\\[[0-9;]*m//g' "$logs/$log.log" |
+      grep -E '^ +Summary |^wasm: |^test result: .* [1-9][0-9]* (passed|failed)|^ *[0-9]+ (passed|failed|flaky|skipped|did not run)|^[0-9]+ seeds from|^the time was over' || true
+  done
+}

@@ -1,0 +1,237 @@
+# shellcheck shell=bash
+# The parts of `./dev test`. All use the build of `./dev run`. The part `a-b` is the function `test_a_b`.
+
+# What `--all` adds to the part `main`.
+further_parts="lints simulation slow-rust slow-browser wasm packages slow-libraries site nats backups machines"
+# These parts repeat tests of the others, for somebody who works on one component.
+component_parts="node gateway page libraries"
+# The Rust tests with one of these texts in their names belong to `slow-rust`.
+slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
+# These tests of node/lab/sim run only in `simulation`.
+slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
+# The files in end2end/tests and node/sdk/tests that belong to `main`.
+main_browser="(conversation|failover|follow|job|light|members|nodes|origins|reach|terminals|time|timeline)[.]spec"
+main_python="test_scenarios.py test_python.py test_jobs.py test_tasks.py"
+# Makes the Raft engine validate its whole state at every access. That would cost the node of `./dev run` a sixth of its speed.
+validated="--config profile.dev.package.validit.debug-assertions=true"
+has_packages=""
+
+run_tests() {
+  local part parts=${*:-main}
+  [[ $parts != --all && $parts != --lint ]] || parts="main $further_parts"
+  for part in $parts; do
+    [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
+  done
+  begin
+  # A missing Node must show before the long build.
+  [[ $parts == node || $parts == gateway ]] || need_npm
+  need_test_programs
+  build_programs
+  for part in $parts; do "test_${part//-/_}"; done
+  finish
+}
+
+# Tests with real processes wait more than they compute, so the compiler and the simulation run beside them.
+test_main() {
+  need_chromium
+  # This test calls `./dev run`, which would wait for any other build.
+  step readme "Following the README" playwright_project readme
+  ahead build idly cargo test $locked --no-run
+  step browser "Browser tests of the main ways" playwright_project browser --grep "$main_browser"
+  await build "Building the Rust tests"
+  need_schemathesis
+  ahead sim idly "$programs/wiber-sim" --seeds 12
+  step rust "Unit and integration tests" rust_tests --tests "$(printf -- '--skip %s ' $slow_rust $slow_simulation)"
+  main_libraries
+  await sim "Simulating 12 clusters"
+}
+
+test_slow_rust() {
+  need_schemathesis
+  step slow-rust "The slow Rust tests" rust_tests --tests "$slow_rust"
+  step doc "The examples in the Rust documentation" cargo test $locked --doc
+}
+
+test_simulation() {
+  step simulation "The simulation's tests, with the validator of the Raft engine" cargo test $locked $validated --test sim -- --include-ignored
+  step seeds "Simulating 36 clusters" "$programs/wiber-sim" --seeds 36
+}
+
+test_slow_browser() {
+  need_chromium
+  step slow-browser "The other browser tests" browser_tests --grep-invert "$main_browser"
+}
+
+test_wasm() { step wasm "Wasm tests" wasm_tests; }
+
+test_packages() {
+  need_chromium
+  need_packages
+  try_packages config/package
+  test_installed archive ip
+  test_installed deb dpkg
+  test_installed container buildah
+}
+
+test_slow_libraries() {
+  can_use_python "the tests of the libraries" || return 0
+  need_packages
+  need_django
+  need_library_tools
+  step format-4 "Testing the TypeScript library with log format 4" typescript_tests WIBER_MAX_LOG_FORMAT=4
+  step slow-libraries "The other tests of the libraries, and the examples of the manual" \
+    python_tests node/sdk/tests "$(printf -- '--ignore=node/sdk/tests/%s ' $main_python)"
+}
+
+test_site() {
+  can_use_python "the manual's site" || return 0
+  need_library_tools
+  need_site_tools
+  step site-tests "Lints, types and tests of the site's generator" check_site
+  make_site
+}
+
+test_nats() {
+  can_use_python "the comparison with nats-server" || return 0
+  need_nats_server
+  step nats "Comparing 100 sequences of calls with nats-server" compare_with_nats --seeds 0..100
+}
+
+test_backups() {
+  can_use_python "backups and moves" || return 0
+  need_nats_server
+  step backups "Backups, moves from nats-server and large messages" backups_and_moves
+}
+
+test_machines() {
+  if [ "${CI:-}" = true ] || { has_python_3_11 && unshare --net --mount true 2>/dev/null && has ip; }; then
+    need_packages
+    need_nats_server
+    step machines "Operating machines in network namespaces" "$nats_tools/python" -B end2end/machines target/package/container/root
+  else
+    say "Skipping the tests with several machines: they need Linux, root, ip and Python 3.11"
+  fi
+}
+
+# The parts of components select targets. With `-p`, cargo would choose other features and compile everything again.
+test_node() {
+  need_schemathesis
+  step rust "Unit tests, and the tests of the node, the Rust library and the command" \
+    rust_tests "--lib --bins $(printf -- '--test %s ' node cli client sim storage time suite layout)"
+  step sim "Simulating 36 clusters" "$programs/wiber-sim" --seeds 36
+}
+
+test_gateway() {
+  need_schemathesis
+  step rust "Unit tests, and the tests of the gateway" rust_tests "--lib --test gateway"
+  step command "Tests of the wiber command with a gateway" rust_tests "--test cli" with_gateway
+}
+
+test_page() {
+  need_chromium
+  need_schemathesis
+  step rust "Unit tests" rust_tests --lib
+  step browser "Browser tests" browser_tests
+  test_wasm
+}
+
+test_libraries() {
+  step driver "Building the Rust library's driver" cargo build $locked --example scenario-driver
+  main_libraries
+  test_slow_libraries
+  test_site
+}
+
+main_libraries() {
+  step typescript "Testing the TypeScript library" typescript_tests
+  can_use_python "the tests of the Python library" || return 0
+  need_library_tools
+  step libraries "Testing the Python library, and all three libraries under faults" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
+}
+
+# can_use_python WHAT: says that WHAT is skipped if Python is missing. CI skips nothing.
+can_use_python() {
+  [ "${CI:-}" = true ] || has_python_3_11 || { say "Skipping $1: Python 3.11 with venv is missing"; return 1; }
+}
+
+# Packs the tests' programs once, linked as in `./dev package`.
+need_packages() {
+  [ -z "$has_packages" ] || return 0
+  find_old_glibc
+  WIBER_GLIBC=$glibc step portable "Linking the programs for the packages" cargo_programs
+  # These packages are only tested, and xz would take half of the step's time.
+  WIBER_DEB_COMPRESSION=gzip step package "Making the packages" make_packages
+  has_packages=1
+}
+
+# rust_tests TARGETS [FILTERS]: TARGETS are options of cargo, and FILTERS go to the tests.
+rust_tests() {
+  # The tests of full disks are marked as ignored, because they need mount namespaces. The other ignored tests need a
+  # released node or the validator, or are started by other tests.
+  local ignored="--include-ignored --skip cluster::upgrade:: --skip fake_node::fake_node --skip assertions::"
+  local runner="cargo test --no-fail-fast"
+  if [ "${CI:-}" != true ] && ! unshare -rm mount -t tmpfs tmpfs /tmp 2>/dev/null; then
+    echo "Skipping the tests of full disks: they need Linux and mount namespaces."
+    ignored=""
+  fi
+  if has cargo-nextest; then runner="cargo nextest run --config-file config/nextest.toml"; fi
+  RUST_TEST_THREADS=6 $runner $locked $1 -- $ignored ${2:-}
+}
+
+# typescript_tests [VARIABLES]
+typescript_tests() {
+  build_typescript && env PATH="$binaries:$root/node/sdk/node_modules/.bin:$PATH" "$@" node --test node/sdk/build/*.test.mjs
+}
+
+# python_tests FILES [OPTIONS]
+python_tests() { pytest --quiet -p no:cacheprovider --numprocesses 5 $1 ${2:-}; }
+
+playwright_project() { (cd end2end && playwright test "--project=$1" "${@:2}"); }
+
+browser_tests() {
+  if has_python_3_11; then need_nats_server; fi
+  WIBER_PYTHON_TOOLS=${nats_tools:-} playwright_project browser "$@"
+}
+
+compare_with_nats() { python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
+
+wasm_tests() {
+  local page="$locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml"
+  RUSTC_WORKSPACE_WRAPPER="" cargo test $page --test wasm
+}
+
+# Without micromamba there is no S3 server, and all backups go to folders.
+backups_and_moves() {
+  local home=$tools/minio-$minio_version minio=""
+  if [ ! -x "$home/bin/minio" ] && has micromamba; then
+    rm -rf "$home"
+    micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "minio-server=$minio_version" || return
+  fi
+  [ ! -x "$home/bin/minio" ] || minio=$home/bin/minio
+  "$nats_tools/python" -B end2end/moving "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
+}
+
+# test_installed WAY PROGRAM [ARGS]: installs Wiber in this way, which needs the program, and uses it.
+test_installed() {
+  if [ "${CI:-}" = true ] || { unshare --net --mount true 2>/dev/null && has ip && has "$2"; }; then
+    step "$1" "Installing and using the $1" end2end/installed/run "$1" "${@:3}"
+  else
+    say "Skipping the installation test of the $1: it needs Linux, root and $2"
+  fi
+}
+
+e2e() {
+  begin
+  build_programs
+  need_npm
+  need_chromium
+  need_test_programs
+  step browser "Browser tests" browser_tests "$@"
+  finish
+}
+
+sim() {
+  need_rust
+  cargo build $locked $validated --bin wiber-sim --example hello
+  exec "$programs/wiber-sim" "$@"
+}

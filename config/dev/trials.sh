@@ -1,0 +1,158 @@
+# shellcheck shell=bash
+# The tests that take too long for `./dev test --all`, or need other builds.
+
+# Every later version must run beside these releases, and open their data.
+releases="a2336d8 df23b53e cb5e3030 6999ccec"
+
+# The searches of `./dev test`, at the sizes that find rare faults.
+trials() {
+  begin
+  has_python_3_11 || die "The trials need Python 3.11 with venv."
+  build_release
+  need_nats_server
+  step nats "Comparing 300 sequences of calls with nats-server" compare_with_nats --seeds 0..300
+  step moving "Backups, moves from nats-server and large messages (20 GB of disk)" backups_and_moves --trials --gigabytes 5
+  need_library_tools
+  step orders "1,000 orders with steps, while workers and leaders are killed" \
+    env WIBER_ORDERS=1000 pytest --quiet -rP --show-capture=stdout -p no:cacheprovider node/sdk/tests/test_orders.py
+  step fuzz "Fuzzing the client port" env WIBER_FUZZ_SESSIONS=10000 cargo test $locked $validated --test sim fuzz::
+  step restored "Simulating 200 clusters with restored folders" "$programs/wiber-sim" --restored --seeds 200
+  step filling "Simulating 100 clusters with full disks" "$programs/wiber-sim" --filling --seeds 100
+  step full-queue "Simulating 200 queues on full disks" "$programs/wiber-sim" --full-queue --seeds 200
+  step steps "Simulating 300 clusters with steps and children" "$programs/wiber-sim" --steps --seeds 300
+  step restore-queue "Simulating 300 restores of a queue" "$programs/wiber-sim" --restore-queue --seeds 300
+  step sim "Simulating 1,000 clusters" "$programs/wiber-sim" --seeds 1000
+  finish
+}
+
+frameworks() {
+  begin
+  has micromamba || die "This command installs other versions of Python and Node with micromamba, which is missing."
+  [ "$binaries" != "$programs" ] || build_programs
+  python_frameworks
+  node_frameworks
+  finish
+}
+
+node_frameworks() {
+  local version home
+  need_npm
+  step node-frameworks "Installing the frameworks for Node" npm ci --prefix node/sdk/frameworks --no-audit --no-fund
+  step typescript "Compiling the TypeScript library" build_typescript
+  step typescript-frameworks "Compiling its tests with frameworks" node/sdk/node_modules/.bin/tsc --project node/sdk/frameworks
+  for version in $oldest_node $newest_node; do
+    home=$tools/node-$version
+    [ -x "$home/bin/node" ] || step "install-node-$version" "Installing Node $version" \
+      micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "nodejs=$version"
+    step "node-$version" "Testing the library with Node $version" \
+      env PATH="$home/bin:$binaries:$PATH" node --test --test-concurrency 1 \
+      node/sdk/build/{library,jobs,tasks,declarations,processes}.test.mjs node/sdk/frameworks/build/frameworks/frameworks.test.mjs
+  done
+}
+
+python_frameworks() {
+  local homes version
+  homes=$tools/frameworks-$(cksum <node/sdk/requirements-frameworks.txt | cut -d' ' -f1)
+  for version in $oldest_python $newest_python; do
+    [ -f "$homes-$version/installed" ] ||
+      step "install-$version" "Installing Python $version and its frameworks" install_python "$homes-$version" "$version"
+    step "python-$version" "Testing the library with Python $version" \
+      env PATH="$homes-$version/bin:$homes-$oldest_python/bin:$PATH" WIBER_FRAMEWORKS=1 PYTHONDONTWRITEBYTECODE=1 \
+      pytest --quiet -p no:cacheprovider node/sdk/tests/test_{frameworks,tasks,workers}.py
+  done
+}
+
+outbox() {
+  begin
+  build_release
+  need_npm
+  need_test_programs
+  need_library_tools
+  step typescript "Building the TypeScript library" build_typescript
+  step outbox "Trying and measuring the outbox" pytest --quiet -rs --capture=no -p no:cacheprovider node/sdk/tests/trial_outbox.py "$@"
+  finish
+}
+
+# Runs the README's command on the last commit, which must give the page of a release build.
+test_install() {
+  local into=$root/target/install
+  begin
+  git diff --quiet HEAD || die "This command installs the last commit, and compares it with this folder. Commit your changes first."
+  build_release
+  need_npm
+  need_chromium
+  need_test_programs
+  rm -rf "$into"
+  step install "Installing with cargo" install_as_readme_says "$into"
+  step same-page "Comparing the installed page with that of the release build" \
+    diff <(version_and_page target/release) <(version_and_page "$into/bin")
+  WIBER_BINARIES=$into/bin step browser "Browser tests" browser_tests
+  test_installed folder ip "$into/bin"
+  finish
+}
+
+install_as_readme_says() {
+  local command quoted='"$url"'
+  command=$(grep -m 1 'cargo install --locked' README.md) &&
+    (cd / && CARGO_INSTALL_ROOT=$1 url=file://$root bash -xc "${command/<url>/$quoted}")
+}
+
+# Prints the gateway's version, and the paths of its page's files, which contain the hashes of their content.
+version_and_page() {
+  "$1/wiber-gateway" --version
+  grep -aoE '/pkg/wiber\.[0-9a-f]{16}(\.css|/main\.wasm)' "$1/wiber-gateway" | sort -u | grep . || echo "no page in $1"
+}
+
+upgrade() {
+  local release
+  for release in ${*:-$releases}; do
+    git rev-parse --quiet --verify --end-of-options "$release^{commit}" >/dev/null ||
+      die "This clone does not have the commit $release. The releases are $releases; a shallow clone needs: git fetch --unshallow"
+  done
+  begin
+  need_rust
+  for release in ${*:-$releases}; do upgrade_from "$release"; done
+  finish
+}
+
+upgrade_from() {
+  local commit node format=1 other skipped=""
+  commit=$(git rev-parse --short=8 "$1^{commit}")
+  node=$root/target/upgrade/wiber-node-$commit
+  [ -x "$node" ] || step "build-$commit" "Building the node of $1" build_released "$commit" "$node" wiber-node -p wiber-node
+  # The newest log format of the commit. Those of format 1 have no constant for it.
+  if git merge-base --is-ancestor df23b53e "$commit"; then
+    format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
+  fi
+  for other in 1 2 3 4; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
+  step "upgrade-$commit" "Upgrading a cluster of $1 node by node, and going back" \
+    env WIBER_RELEASED_NODE="$node" WIBER_RELEASED_FORMAT="$format" cargo test $locked --test node upgrade:: -- --ignored $skipped
+  # The libraries for Python and TypeScript came with format 4.
+  if [ "$format" = 4 ]; then pair_libraries "$commit" "$node"; fi
+}
+
+# pair_libraries COMMIT NODE
+pair_libraries() {
+  has_python_3_11 || die "Pairing the libraries needs Python 3.11 with venv."
+  need_npm
+  need_library_tools
+  step typescript "Building the TypeScript library" build_typescript
+  step programs "Building the node and the wiber command" cargo build $locked --bin wiber-node --bin wiber --test node --example pairing
+  step "pairing-$1" "Building a program with the Rust library of $1" build_released "$1" "$2-pairing" examples/pairing -p wiber-client --example pairing
+  step "pairings-$1" "Pairing the libraries of $1 with today's, through an upgrade" \
+    env WIBER_BINARIES="$programs" WIBER_RELEASED_COMMIT="$1" WIBER_RELEASED_NODE="$2" \
+    pytest --quiet -p no:cacheprovider node/sdk/tests/test_pairings.py
+}
+
+# build_released COMMIT FILE PROGRAM CARGO-ARGS: builds a program with the sources of a commit, and copies it to FILE. All releases share one target folder.
+build_released() {
+  local folder=$root/target/upgrade
+  rm -rf "$folder/source"
+  mkdir -p "$folder/source/node/client/examples"
+  cp node/sdk/tests/pairing.rs "$folder/source/node/client/examples/"
+  # With `-m`, the files are newer than what was built from another release.
+  git archive "$1" | tar -xmf - -C "$folder/source" &&
+    CARGO_TARGET_DIR=$folder CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --manifest-path "$folder/source/Cargo.toml" \
+      --config profile.dev.package.wiber-node.opt-level=0 "${@:4}" &&
+    cp "$folder/debug/$3" "$2"
+}
