@@ -242,7 +242,7 @@ test('a NATS consumer is paused, and what it gave up is redriven and dropped', a
 test('Stop all asks first outside wiber up', async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await dashboard.open();
-  await expect(page.getByText('Wiber is a replicated job queue')).toBeInViewport();
+  await expect(page.getByText('Wiber is a fault-tolerant messaging system')).toBeInViewport();
   await dashboard.press('Stop all');
   await expectGoodLooks(page, 'stop-all');
   await dashboard.press('Keep them running');

@@ -36,9 +36,9 @@ pub(crate) fn kill_leader<T>(cluster: &mut Cluster, work: &[JoinHandle<T>]) {
 
 /// Hands out the steps of some work, so that the work has begun and cannot have ended when a leader is killed.
 #[derive(Clone)]
-pub(crate) struct Pace(Arc<Semaphore>);
+pub(crate) struct Throttle(Arc<Semaphore>);
 
-impl Pace {
+impl Throttle {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Semaphore::new(0)))
     }

@@ -15,25 +15,25 @@ use wiber_client::{
 };
 
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::library::{Pace, all, body, client, in_time, publish_all};
+use crate::library::{Throttle, all, body, client, in_time, publish_all};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binary_messages_are_stored_once_during_failovers() {
     const EACH: usize = 400;
     let mut cluster = Cluster::start(3);
-    let pace = Pace::new();
+    let throttle = Throttle::new();
     let tasks: Vec<_> = (0..4)
         .map(|task| {
-            let (client, pace) = (client(&cluster), pace.clone());
+            let (client, throttle) = (client(&cluster), throttle.clone());
             tokio::spawn(async move {
                 for number in task * EACH..(task + 1) * EACH {
-                    pace.step().await;
+                    throttle.step().await;
                     publish_all(&client, "t", number..number + 1).await;
                 }
             })
         })
         .collect();
-    pace.kill_leaders(&mut cluster, 2, 4 * EACH);
+    throttle.kill_leaders(&mut cluster, 2, 4 * EACH);
     for task in tasks {
         in_time(task).await.expect("no panic");
     }
@@ -63,11 +63,11 @@ async fn binary_messages_are_stored_once_during_failovers() {
 async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_during_a_failover() {
     const EACH: u64 = 40;
     let mut cluster = Cluster::start(3);
-    let pace = Pace::new();
-    let raise = async |client: Client, pace: Pace| {
+    let throttle = Throttle::new();
+    let raise = async |client: Client, throttle: Throttle| {
         let mut end = 0;
         for _ in 0..EACH {
-            pace.step().await;
+            throttle.step().await;
             loop {
                 let count = Publish::new("t", (end + 1).to_string())
                     .expect(end)
@@ -85,9 +85,9 @@ async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_du
         }
     };
     let tasks: Vec<_> = (0..3)
-        .map(|_| tokio::spawn(raise(client(&cluster), pace.clone())))
+        .map(|_| tokio::spawn(raise(client(&cluster), throttle.clone())))
         .collect();
-    pace.kill_leaders(&mut cluster, 1, usize::try_from(3 * EACH).unwrap());
+    throttle.kill_leaders(&mut cluster, 1, usize::try_from(3 * EACH).unwrap());
     for task in tasks {
         in_time(task).await.expect("no panic");
     }
@@ -102,7 +102,7 @@ async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_du
 async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
     const RECORDS: usize = 900;
     let mut cluster = Cluster::start(3);
-    let pace = Pace::new();
+    let throttle = Throttle::new();
     let subscriber = client(&cluster);
     let one = Subscribe::new("a.0").start(SubscribeStart::Beginning);
     let many = Subscribe::new("a.*").start(SubscribeStart::After(0));
@@ -121,10 +121,10 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
         }
         (records, losses)
     };
-    let (publisher, paced) = (client(&cluster), pace.clone());
+    let (publisher, worker_throttle) = (client(&cluster), throttle.clone());
     let publishing = [tokio::spawn(async move {
         for number in 0..RECORDS {
-            paced.step().await;
+            worker_throttle.step().await;
             let message = Publish::new(format!("a.{}", number % 3), number.to_string()).deadline(TIMEOUT);
             publisher.send(&message).await.expect("published");
             // This topic does not match the pattern.
@@ -136,7 +136,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
             }
         }
     })];
-    let chaos = async { tokio::task::block_in_place(|| pace.kill_leaders(&mut cluster, 2, RECORDS)) };
+    let chaos = async { tokio::task::block_in_place(|| throttle.kill_leaders(&mut cluster, 2, RECORDS)) };
     let listening = async {
         tokio::join!(
             listen(one, RECORDS / 3),
@@ -180,7 +180,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
 async fn requests_are_answered_during_a_failover() {
     const REQUESTS: usize = 150;
     let mut cluster = Cluster::start(3);
-    let pace = Pace::new();
+    let throttle = Throttle::new();
     let servers: Vec<_> = (0..2)
         .map(|_| {
             let client = client(&cluster);
@@ -203,16 +203,16 @@ async fn requests_are_answered_during_a_failover() {
         }
     })
     .await;
-    let paced = pace.clone();
+    let worker_throttle = throttle.clone();
     let asking = tokio::spawn(async move {
         for number in 0..REQUESTS {
-            paced.step().await;
+            worker_throttle.step().await;
             let reply = asker.request("shout", format!("hi {number}"), TIMEOUT).await;
             assert_eq!(reply.expect("a reply").text, format!("HI {number}"));
         }
         asker
     });
-    pace.kill_leaders(&mut cluster, 1, REQUESTS);
+    throttle.kill_leaders(&mut cluster, 1, REQUESTS);
     let asker = in_time(asking).await.expect("no panic");
     for server in servers {
         assert!(!server.is_finished());

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use wiber_client::{GroupLine, GroupOptions, Member, MemberEvent, Read, ReadFrom, SubscribeStart};
 
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::library::{Pace, all, body, client, in_time, publish_all};
+use crate::library::{Throttle, all, body, client, in_time, publish_all};
 
 /// Runs a member until `done` is true, and adds the offsets of its records to `seen`. Returns how often the connection
 /// was lost.
@@ -58,15 +58,15 @@ async fn a_group_processes_every_record_during_a_failover() {
         }
     };
     in_time(until(&|group| group.members == Some(3))).await;
-    let (publisher, pace) = (client(&cluster), Pace::new());
-    let paced = pace.clone();
+    let (publisher, throttle) = (client(&cluster), Throttle::new());
+    let worker_throttle = throttle.clone();
     let publishing = tokio::spawn(async move {
         for number in 0..RECORDS {
-            paced.step().await;
+            worker_throttle.step().await;
             publish_all(&publisher, "t", number..number + 1).await;
         }
     });
-    pace.kill_leaders(&mut cluster, 1, RECORDS);
+    throttle.kill_leaders(&mut cluster, 1, RECORDS);
     in_time(publishing).await.expect("no panic");
     let client = client(&cluster);
     let group = in_time(async {

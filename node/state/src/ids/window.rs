@@ -111,6 +111,9 @@ impl DedupWindow {
 
     /// Returns the outcome of publishing `record` if its id is remembered or may have been forgotten. Returns `None`
     /// for a new id. `scope` separates the topic's ids from those of a deleted topic with the same name.
+    ///
+    /// # Panics
+    /// In a build for tests, if the record is a message of a stream.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
         assert!(
             !crate::mutant::CHECKS_ITSELF || record.extras().stream_message.is_none(),
