@@ -62,7 +62,10 @@ test_slow_browser() {
   step slow-browser "The other browser tests" browser_tests --grep-invert "$main_browser"
 }
 
-test_wasm() { step wasm "Wasm tests" wasm_tests; }
+test_wasm() {
+  RUSTC_WORKSPACE_WRAPPER="" step wasm "Wasm tests" \
+    cargo test $locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml --test wasm
+}
 
 test_packages() {
   need_chromium
@@ -195,18 +198,10 @@ browser_tests() {
 
 compare_with_nats() { python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
 
-wasm_tests() {
-  local page="$locked -p wiber-frontend --profile wasm-release --config end2end/wasm/config.toml"
-  RUSTC_WORKSPACE_WRAPPER="" cargo test $page --test wasm
-}
-
 # Without micromamba there is no S3 server, and all backups go to folders.
 backups_and_moves() {
   local home=$tools/minio-$minio_version minio=""
-  if [ ! -x "$home/bin/minio" ] && has micromamba; then
-    rm -rf "$home"
-    micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "minio-server=$minio_version" || return
-  fi
+  if has micromamba; then need_conda minio "$home" "minio-server=$minio_version"; fi
   [ ! -x "$home/bin/minio" ] || minio=$home/bin/minio
   "$nats_tools/python" -B end2end/moving "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
 }

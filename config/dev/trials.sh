@@ -42,8 +42,7 @@ node_frameworks() {
   step typescript-frameworks "Compiling its tests with frameworks" node/sdk/node_modules/.bin/tsc --project node/sdk/frameworks
   for version in $oldest_node $newest_node; do
     home=$tools/node-$version
-    [ -x "$home/bin/node" ] || step "install-node-$version" "Installing Node $version" \
-      micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "nodejs=$version"
+    need_conda "node-$version" "$home" "nodejs=$version"
     step "node-$version" "Testing the library with Node $version" \
       env PATH="$home/bin:$binaries:$PATH" node --test --test-concurrency 1 \
       node/sdk/build/{library,jobs,tasks,declarations,processes}.test.mjs node/sdk/frameworks/build/frameworks/frameworks.test.mjs
