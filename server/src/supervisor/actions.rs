@@ -14,7 +14,7 @@ use wiber_api::{
 use wiber_protocol::config::NodeSpec;
 
 use super::{
-    LaunchError, Supervisor,
+    LaunchError, Supervisor, identify,
     process::Process,
     slot::{Slot, StopRequest},
 };
@@ -99,7 +99,7 @@ impl Supervisor {
         })
     }
 
-    /// Stops the nodes that this gateway or an earlier one started, and waits until all of them have ended.
+    /// Stops the nodes that this gateway or a crashed one started, and waits until all of them have ended.
     pub(crate) async fn shutdown(&self) {
         self.inner.closing.send_replace(true);
         let stops = self.slots().into_iter().map(|(index, slot)| async move {
@@ -113,6 +113,7 @@ impl Supervisor {
                 current.process.clone().filter(|_| current.by_gateway)
             };
             if let Some(process) = ours
+                && !identify::belongs_to_other_gateway(process.pid)
                 && let Err(error) = stop(&slot, &process, StopRequest::Shutdown).await
             {
                 tracing::error!("{error}");

@@ -27,6 +27,20 @@ pub(super) fn has_other_data_root(pid: u32, id: &str, data_root: &Path) -> bool 
     root.is_some_and(|(root, _)| Path::new(root).canonicalize().ok() != data_root.canonicalize().ok())
 }
 
+/// Returns whether the process is the child of a running gateway other than this one.
+pub(super) fn belongs_to_other_gateway(pid: u32) -> bool {
+    let own = std::process::id();
+    let program = |pid| Some(Path::new(arguments(pid).first()?).file_name()?.to_owned());
+    parent(pid).is_some_and(|parent| parent != own && program(parent) == program(own))
+}
+
+#[cfg(target_os = "linux")]
+fn parent(pid: u32) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    value.trim().parse().ok()
+}
+
 #[cfg(target_os = "linux")]
 fn arguments(pid: u32) -> Vec<String> {
     let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -37,9 +51,19 @@ fn arguments(pid: u32) -> Vec<String> {
 }
 
 #[cfg(not(target_os = "linux"))]
+fn parent(pid: u32) -> Option<u32> {
+    words_of_ps(pid, "ppid=").first()?.parse().ok()
+}
+
+#[cfg(not(target_os = "linux"))]
 fn arguments(pid: u32) -> Vec<String> {
+    words_of_ps(pid, "args=")
+}
+
+#[cfg(not(target_os = "linux"))]
+fn words_of_ps(pid: u32, column: &str) -> Vec<String> {
     let listed = std::process::Command::new("ps")
-        .args(["-o", "args=", "-p", &pid.to_string()])
+        .args(["-o", column, "-p", &pid.to_string()])
         .output();
     let text = listed
         .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())

@@ -179,6 +179,21 @@ fn a_crashed_gateway_leaves_its_nodes_and_the_next_one_adopts_them() {
 }
 
 #[test]
+fn the_end_of_a_second_gateway_does_not_stop_the_nodes_of_the_first() {
+    let mut first = Home::new(1);
+    first.post("/cluster/start", "");
+    let pid = first.pid_of("n1");
+    let mut second = Home::without_gateway(1);
+    second.launch(first.command());
+    assert_eq!(second.wait_for_state("n1", "running")["pid"], pid);
+
+    second.end_gateway(Signal::INT);
+    assert!(is_alive(pid));
+    first.end_gateway(Signal::INT);
+    assert!(!is_alive(pid));
+}
+
+#[test]
 fn a_node_without_an_open_admin_port_is_adopted_by_its_lock_file() {
     let mut home = Home::without_gateway(1);
     home.tell("n1", "mute");
