@@ -1,13 +1,17 @@
 # shellcheck shell=bash
 # The benchmarks. They measure the build of `cargo install`.
 
+bench_rows="jobs latency pipelined parallel kilobyte large groups subscribers jetstream applications failover silence clocks history topics keys work"
+
 bench() {
   case ${1:-} in
     page) bench_page "${@:2}" ;;
     growth) build_release; python3 -B end2end/growth "${@:2}" ;;
     tasks) build_release; PYTHONPATH=node/sdk/python python3 -B node/sdk/tests/bench_tasks.py "${@:2}" ;;
     node-tasks) need_npm; build_release; build_typescript; PATH=$binaries:$PATH node node/sdk/build/bench-tasks.mjs "${@:2}" ;;
-    *) bench_suite "$@" ;;
+    "" | -* | soak | soak-queue) bench_suite "$@" ;;
+    *) [[ " $bench_rows " == *" $1 "* ]] || refuse "bench does not know $1"
+      bench_suite "$@" ;;
   esac
 }
 

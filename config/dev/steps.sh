@@ -8,7 +8,7 @@ say() { printf '\n==> %s\n' "$*"; }
 
 die() { printf '\ndev: %s\n' "$*" >&2; exit 1; }
 
-refuse() { printf 'dev: %s\n\n' "$*" >&2; usage >&2; exit 2; }
+refuse() { echo "dev: $* (see ./dev help)" >&2; exit 2; }
 
 has() { command -v "$1" >/dev/null 2>&1; }
 

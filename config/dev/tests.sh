@@ -20,6 +20,7 @@ run_tests() {
   local part parts=${*:-main}
   [[ $parts != --all && $parts != --lint ]] || parts="main $further_parts"
   for part in $parts; do
+    [ "$part" != --all ] || refuse "give test either --all or some parts"
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
   done
   begin
