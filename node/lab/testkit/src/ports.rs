@@ -1,13 +1,10 @@
 //! Reserves blocks of ports for tests.
 //!
-//! A test locks a file for each block that it uses, so that tests in other processes do not use the same block. It also
-//! checks that no other program listens on the ports. All ports are below 32768: the system uses higher ones for outgoing
-//! connections.
+//! A test locks a block by binding a UDP port that stands for the block. Unlike a lock file, that works between all
+//! users of a machine. The test also checks that no other program listens on the ports. All ports are below 32768: the
+//! system uses higher ones for outgoing connections.
 
-use std::{
-    fs::{File, OpenOptions},
-    net::{TcpListener, UdpSocket},
-};
+use std::net::{TcpListener, UdpSocket};
 
 /// The largest number of nodes in one block.
 const MAX_NODES: u16 = 10;
@@ -18,12 +15,14 @@ const RANGES: std::ops::Range<u16> = 5..16;
 const RANGE: u16 = 2000;
 const STARTS: [u16; 2] = [300, 600];
 const BLOCKS_PER_START: u16 = 10;
+/// The lock lies outside all blocks, because `wiber up` binds its own ports for UDP, too.
+const LOCK_OFFSET: u16 = 1100;
 
 /// A reserved block of ports: the client ports `first..first + MAX_NODES` and the ports derived from them. Dropping
 /// this value releases the ports.
 pub struct PortBlock {
     pub first: u16,
-    _lock: File,
+    _lock: UdpSocket,
 }
 
 impl PortBlock {
@@ -42,7 +41,7 @@ impl PortBlock {
     /// Reserves the block that starts at `first`. Returns `None` if another test holds it or another program uses one of
     /// the ports.
     fn try_claim(first: u16) -> Option<Self> {
-        let lock = lock(first)?;
+        let lock = UdpSocket::bind(("127.0.0.1", first + LOCK_OFFSET)).ok()?;
         is_free(first).then_some(Self { first, _lock: lock })
     }
 
@@ -62,18 +61,6 @@ fn regular_blocks() -> impl Iterator<Item = u16> {
 /// All ports of the block that starts at `first`.
 fn ports(first: u16) -> impl Iterator<Item = u16> {
     (first..first + MAX_NODES).flat_map(|port| [port, port + 100, port + 200, port + 1000])
-}
-
-/// Locks the file of a block. Returns `None` if another test holds the lock.
-fn lock(first: u16) -> Option<File> {
-    let folder = std::env::temp_dir().join("wiber-test-ports");
-    std::fs::create_dir_all(&folder).expect("a directory for lock files");
-    let file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(folder.join(first.to_string()))
-        .expect("a lock file");
-    file.try_lock().is_ok().then_some(file)
 }
 
 fn is_free(first: u16) -> bool {
