@@ -39,9 +39,20 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Opti
 /// Makes the kernel drop every packet for `stream`. To its peer, this machine has vanished.
 #[cfg(target_os = "linux")]
 pub fn drop_packets(stream: &std::net::TcpStream) {
-    // The whole program is `ret #0`, which keeps no byte of a packet.
-    let filter = [socket2::SockFilter::new(6, 0, 0, 0)];
-    socket2::SockRef::from(stream)
-        .attach_filter(&filter)
-        .expect("a socket filter");
+    // Packets arrive with a lower TTL. A socket filter would need root on newer kernels.
+    set_min_ttl(stream, 255);
+}
+
+/// Ends the effect of [`drop_packets`].
+#[cfg(target_os = "linux")]
+pub fn accept_packets(stream: &std::net::TcpStream) {
+    set_min_ttl(stream, 0);
+}
+
+#[cfg(target_os = "linux")]
+fn set_min_ttl(stream: &std::net::TcpStream, ttl: usize) {
+    use nix::{libc, setsockopt_impl, sockopt_impl};
+
+    sockopt_impl!(MinTtl, SetOnly, libc::IPPROTO_IP, libc::IP_MINTTL, usize);
+    nix::sys::socket::setsockopt(stream, MinTtl, &ttl).expect("an IPv4 socket");
 }

@@ -94,8 +94,6 @@ fn a_short_network_fault_after_a_redelivery_ends_no_shared_connection() {
     while shared.receive(1).contains(r#""delivery":1,"#) {}
     wiber_testkit::drop_packets(&shared.0);
     std::thread::sleep(std::time::Duration::from_secs(4));
-    socket2::SockRef::from(&shared.0)
-        .detach_filter()
-        .expect("a filter");
+    wiber_testkit::accept_packets(&shared.0);
     assert_eq!(shared.ask(2, "PING\n"), "PONG\n");
 }
