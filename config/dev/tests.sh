@@ -32,7 +32,7 @@ run_tests() {
   finish
 }
 
-# Tests with real processes wait more than they compute, so the compiler and the simulation run beside them.
+# Tests with real processes wait more than they compute, so several steps run at once.
 test_main() {
   need_chromium
   # This test calls `./dev run`, which would wait for any other build.
@@ -42,8 +42,9 @@ test_main() {
   await build "Building the Rust tests"
   need_schemathesis
   ahead sim idly "$programs/wiber-sim" --seeds 12
-  step rust "Unit and integration tests" rust_tests --tests "$(printf -- '--skip %s ' $slow_rust $slow_simulation)"
+  ahead rust rust_tests --tests "$(printf -- '--skip %s ' $slow_rust $slow_simulation)"
   main_libraries
+  await rust "Unit and integration tests (their progress is in target/dev/rust.log)"
   await sim "Simulating 12 clusters"
 }
 
