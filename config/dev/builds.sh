@@ -20,7 +20,7 @@ cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-
 # The build of `cargo install`, for measurements.
 build_release() {
   need_rust
-  step release "Building the three programs for speed (15 to 27 minutes the first time on two cores)" cargo build --release $locked -p wiber
+  step release "Building the three programs for speed (14 to 27 minutes the first time on two cores)" cargo build --release $locked -p wiber
   [ "$binaries" != "$programs" ] || binaries=$root/target/release
   WIBER_BINARIES=$binaries
 }
@@ -34,7 +34,7 @@ package() {
   if has_python_3_11; then need_package_tools; fi
   # The wheel claims this version. By default, C code would be compiled for the newest macOS.
   [ "$(uname -s)" != Darwin ] || export MACOSX_DEPLOYMENT_TARGET=11.0
-  step shipped "Building the three programs with all optimisations" \
+  step shipped "Building the three programs with all optimisations (19 to 30 minutes the first time on two cores)" \
     env WIBER_GLIBC="$glibc" cargo build $locked --profile shipped -p wiber
   WIBER_BINARIES=target/shipped step package "Making the packages" make_packages
   try_packages
