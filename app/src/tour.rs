@@ -2,6 +2,8 @@
 //!
 //! The tour has no actions of its own. It marks a button of the page, and "Do it for me" presses that button.
 
+#[cfg(feature = "hydrate")]
+mod focus;
 mod progress;
 mod scenes;
 
@@ -13,6 +15,7 @@ use wiber_api::role::UserRole;
 
 use crate::{
     conversation::OpenConversation,
+    goals::catalog,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
@@ -43,6 +46,8 @@ pub fn Tour() -> impl IntoView {
     #[cfg(feature = "hydrate")]
     mark_button(progress.step);
     let is_done = memo(move || matches!(progress.step.get(), Step::Done(_)));
+    #[cfg(feature = "hydrate")]
+    focus::keep(is_done);
     let lesson = move || {
         let (text, words) = scene.get().lesson();
         explained_text(text, words)
@@ -52,13 +57,14 @@ pub fn Tour() -> impl IntoView {
         {Scene::ALL.map(|listed| title(listed, scene, progress))}
         <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>
             <p class="tour-lesson">{lesson}</p>
-            <p class="tour-step" role="status">{derived(move || progress.step.with(Step::words))}</p>
+            <p class="tour-step" role="status" tabindex="-1">{derived(move || progress.step.with(Step::words))}</p>
             {move || (scene.get() == Scene::Recover && is_done.get()).then(|| further(progress, conversation))}
             <p class="tour-go">
                 {main_button(scene, progress.step, conversation)}
                 <a class="word" href=derived(move || link_after(scene.get())) hidden=is_done data-noscroll="">"skip"</a>
             </p>
         </div>
+        {catalog::links(None)}
     }
     .into_any()
 }

@@ -94,7 +94,7 @@ impl Faults {
     }
 
     /// Heals `faults`, and returns a sentence for each failure. The faults of an ended process need no healing.
-    async fn heal(&self, faults: &[Fault]) -> Vec<String> {
+    pub(crate) async fn heal(&self, faults: &[Fault]) -> Vec<String> {
         let mut healed: Vec<_> = faults.iter().map(Fault::healed).collect();
         healed.retain(|fault| self.supervisor.running_spec(&fault.node).is_ok());
         let mut problems: Vec<_> = self

@@ -16,6 +16,7 @@ use crate::{
     connection_limits::ConnectionLimits,
     connections::{Connection, Connections},
     faults::{Faults, Player},
+    goals::Goals,
     http::{self, leptos_options},
     messages::Messages,
     node_connections,
@@ -237,6 +238,7 @@ impl Gateway {
             cluster: cluster.clone(),
             supervisor: supervisor.clone(),
         };
+        let goals = Goals::new(faults.clone(), client.clone(), closing.clone());
         let player = Player::new(faults, client.clone());
         let messages = Messages::new(
             client.metered(Connection::new(&connections, None)),
@@ -248,6 +250,7 @@ impl Gateway {
             sample: crate::sample::Sample::new(closing.clone()).into(),
             notices,
             commit: self.commit,
+            goals: goals.clone(),
             player: player.clone(),
             cluster,
             supervisor: supervisor.clone(),
@@ -276,7 +279,7 @@ impl Gateway {
             let _ = tell.send(started);
         }
         closing.cancelled().await;
-        player.end().await;
+        tokio::join!(player.end(), goals.ended());
         let nodes = async {
             // The nodes must first learn that the workers on sockets keep their jobs.
             sockets.wait().await;

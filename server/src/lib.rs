@@ -35,6 +35,7 @@ mod connection_limits;
 mod connections;
 mod faults;
 mod gateway;
+mod goals;
 mod http;
 mod invariants;
 mod lifetime;

@@ -15,7 +15,9 @@ use std::{
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::{sync::watch, time::Instant};
-use wiber_protocol::{config::NodeSpec, ids::RaftId, line::NodesLine, membership::Member};
+use wiber_protocol::{
+    config::NodeSpec, ids::RaftId, line::NodesLine, membership::Member, status::RecoveredLog,
+};
 use wiber_state::State;
 
 use crate::{
@@ -38,6 +40,7 @@ pub struct Replica {
     pub(crate) own: RaftId,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
+    pub(crate) recovered: RecoveredLog,
     pub(crate) log_format: Arc<LogFormat>,
     pub(crate) disk_space: Arc<DiskSpace>,
     pub(crate) index: Arc<Index>,

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use wiber_folder::{atomic_file::AtomicFiles as _, origin::ORIGIN_FILE};
 use wiber_protocol::{
-    status::{Formation, TAIL_ENTRIES},
+    status::{Formation, RecoveredLog, TAIL_ENTRIES},
     upkeep::PIN_VARIABLE,
 };
 use wiber_state::State;
@@ -35,6 +35,7 @@ struct Files {
     deleted: DeletedEntries,
     opened: index::Opened,
     lost: Option<LostTail>,
+    found: RecoveredLog,
     /// The index of the newest flushed entry.
     flushed: watch::Receiver<Option<u64>>,
 }
@@ -110,9 +111,17 @@ impl Broker {
         if recovered.cut_bytes > 0 {
             tracing::warn!(target: "storage", "truncated {} bytes of a torn log tail: an interrupted write, or damage", recovered.cut_bytes);
         }
-        let last = recovered.last.map_or(0, |(_, index)| index);
-        let segments = store.log().stats().segments;
-        tracing::info!(target: "storage", "opened the log: last entry {last}, segments: {segments}");
+        let ((last_term, last_index), stats) = (recovered.last.unwrap_or_default(), store.log().stats());
+        let found = RecoveredLog {
+            last_index,
+            last_term,
+            voted_term: store.voted_term(),
+            checkpoint_index: opened.state.applied.map(|at| at.index),
+            segments: stats.segments as u64,
+            bytes: stats.bytes,
+            torn_bytes: recovered.cut_bytes,
+        };
+        tracing::info!(target: "storage", "opened the log: last entry {last_index}, segments: {}", found.segments);
         for bad in &opened.dropped {
             tracing::warn!(target: "storage", "rebuilding an index segment: {bad}");
         }
@@ -123,6 +132,7 @@ impl Broker {
             deleted,
             opened,
             lost: recovered.lost,
+            found,
             flushed,
         })
     }
@@ -169,6 +179,7 @@ impl Broker {
             deleted,
             opened,
             lost,
+            found,
             flushed,
         } = self.open_files(fatal.clone()).await?;
         self.local.lamport.observe(opened.state.lamport);
@@ -247,6 +258,7 @@ impl Broker {
             own,
             raft,
             log: store,
+            recovered: found,
             log_format,
             disk_space,
             index,

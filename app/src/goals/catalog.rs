@@ -1,0 +1,132 @@
+//! The goals of the README, and where each one can be seen. The tour lists them, too.
+
+use leptos::prelude::*;
+use wiber_api::goals::Scene;
+
+use crate::{
+    markup::{Markup, markup},
+    prefix::prefixed,
+    reactive::memo,
+    ui::parts::block,
+};
+
+pub(super) struct Goal {
+    pub name: &'static str,
+    pub place: Place,
+    /// What to do there, and what to watch.
+    pub how: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Place {
+    Scene(Scene),
+    /// The path and the name of another page.
+    Page(&'static str, &'static str),
+}
+
+pub(super) static GOALS: [Goal; 10] = [
+    Goal {
+        name: "Failure detection",
+        place: Place::Scene(Scene::Detection),
+        how: "Freeze the leader, and see the others suspect it.",
+    },
+    Goal {
+        name: "Election",
+        place: Place::Page("/timeline/election", "Timeline"),
+        how: "Replay the newest election, vote by vote. Kill the leader to get another.",
+    },
+    Goal {
+        name: "Replication",
+        place: Place::Page("/?tour=2", "the tour"),
+        how: "Send a message, and see it enter every log.",
+    },
+    Goal {
+        name: "Failover",
+        place: Place::Page("/?tour=3", "the tour"),
+        how: "Kill the leader, and see another node take over.",
+    },
+    Goal {
+        name: "Recovery",
+        place: Place::Scene(Scene::Recovery),
+        how: "Restart a node, and see what it finds on its disk and what it fetches.",
+    },
+    Goal {
+        name: "Dedup",
+        place: Place::Scene(Scene::Dedup),
+        how: "Send a message again through a failover, and count its copies.",
+    },
+    Goal {
+        name: "Fast reads",
+        place: Place::Scene(Scene::Reads),
+        how: "Time a local and a strong read, also on a node that is cut off.",
+    },
+    Goal {
+        name: "Clock sync",
+        place: Place::Page("/time", "Time"),
+        how: "See each clock’s offset. With faults on, set one wrong and see it outvoted.",
+    },
+    Goal {
+        name: "Lamport times",
+        place: Place::Page("/timeline", "Timeline"),
+        how: "Follow any arrow: it arrives at a higher time than it left.",
+    },
+    Goal {
+        name: "Bounded reordering",
+        place: Place::Scene(Scene::Reordering),
+        how: "Let messages overtake each other, and move the window that sorts them.",
+    },
+];
+
+impl Goal {
+    pub(super) fn href(&self) -> String {
+        match self.place {
+            Place::Scene(scene) => address(scene),
+            Place::Page(path, _) => prefixed(path),
+        }
+    }
+}
+
+pub(super) fn address(scene: Scene) -> String {
+    prefixed(&format!("/goals?scene={}", scene.name()))
+}
+
+pub(super) fn goal_of(scene: Scene) -> &'static Goal {
+    GOALS
+        .iter()
+        .find(|goal| goal.place == Place::Scene(scene))
+        .expect("every scene shows a goal")
+}
+
+/// The links to all goals. That of the scene `open` is marked.
+pub(crate) fn links(open: Option<Scene>) -> AnyView {
+    let links = GOALS.iter().map(|goal| {
+        let is_open = open.map(Place::Scene) == Some(goal.place);
+        markup!(
+            r#"<a href="{}" title="{}" aria-current="{}">{}</a>"#,
+            goal.href(),
+            goal.how,
+            is_open,
+            goal.name
+        )
+    });
+    let html = markup!(
+        r#"<nav aria-label="The goals"><i>See each goal</i>{}</nav>"#,
+        links.collect::<Markup>()
+    );
+    block("goal-links small", memo(move || html.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_goals_are_those_of_the_readme() {
+        let lines = include_str!("../../../README.md").lines();
+        let rows = lines.skip_while(|line| !line.starts_with("| goal |")).skip(2);
+        let names: Vec<_> = rows
+            .map_while(|row| Some(row.split('|').nth(1)?.trim().to_lowercase()))
+            .collect();
+        assert_eq!(names, GOALS.each_ref().map(|goal| goal.name.to_lowercase()));
+    }
+}

@@ -1,0 +1,143 @@
+//! Draws the steps and the findings of a run. Pure.
+
+use wiber_api::{
+    goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage},
+    words::{head_and_tail, list},
+};
+use wiber_protocol::status::EntryMark;
+
+use crate::{
+    markup::{Markup, markup},
+    ui::parts::text_if,
+};
+
+/// The positions of the three orders in percent of the width, and the distance of two messages in pixels.
+const COLUMNS: [usize; 3] = [11, 50, 87];
+const ROW_PX: usize = 54;
+
+pub(super) fn steps(run: Option<&SceneRun>) -> Markup {
+    let Some(run) = run else {
+        return markup!(r#"<p class="goal-blank">This gateway has not played the scene yet.</p>"#);
+    };
+    let items = run.steps.iter().map(|step| {
+        let lines: Markup = step
+            .lines
+            .iter()
+            .map(|line| markup!("<code>{}</code>", line))
+            .collect();
+        markup!(
+            r#"<li><span class="m qq">{:.2} s</span><p>{}{}</p></li>"#,
+            step.at_ms / 1e3,
+            step.text,
+            lines
+        )
+    });
+    markup!("<ol>{}</ol>", items.collect::<Markup>())
+}
+
+/// `window` selects one of the subscribers, if the scene had any.
+pub(super) fn findings(findings: &SceneFindings, window: usize) -> Markup {
+    let mut html = Markup::default();
+    if !findings.fetched.is_empty() {
+        let (found, fetched) = (
+            entries("found", &findings.found),
+            entries("fetched", &findings.fetched),
+        );
+        html.push(&markup!(r#"<div class="goal-log">{}{}</div>"#, found, fetched));
+    }
+    if let Some(delivered) = findings.received.get(window) {
+        html.push(&orders([&findings.sent, &findings.received[0], delivered]));
+    }
+    html.push(&findings.rows.iter().map(row).collect::<Markup>());
+    html
+}
+
+fn row(row: &ReadingRow) -> Markup {
+    let readings = row.readings.iter().map(|reading| {
+        let class = text_if(reading.is_alarm, "alarm");
+        markup!(
+            r#"<div><dt>{}</dt><dd><b class="{}">{}</b> {}</dd></div>"#,
+            reading.label,
+            class,
+            reading.value,
+            reading.note
+        )
+    });
+    markup!(
+        r#"<div class="goal-row"><h3>{}</h3><dl>{}</dl></div>"#,
+        row.title,
+        readings.collect::<Markup>()
+    )
+}
+
+fn entries(kind: &str, entries: &[EntryMark]) -> Markup {
+    if entries.is_empty() {
+        return Markup::default();
+    }
+    let items = entries.iter().map(|entry| {
+        markup!(
+            r#"<li title="entry {} of term {}">{}</li>"#,
+            entry.index,
+            entry.term,
+            head_and_tail(entry.index).1
+        )
+    });
+    markup!(
+        r#"<figure class="{kind}" style="flex:{}"><ol>{}</ol><figcaption>{kind} entries</figcaption></figure>"#,
+        entries.len(), items.collect::<Markup>(); kind
+    )
+}
+
+fn ids(messages: &[SeenMessage]) -> Vec<&str> {
+    messages.iter().map(|message| &*message.id).collect()
+}
+
+/// Draws the orders of origin, arrival and delivery side by side. Lines cross where a message overtakes another.
+fn orders(orders: [&[SeenMessage]; 3]) -> Markup {
+    let y_of = |place: usize| (place + 1) * ROW_PX - 6;
+    let (mut lines, mut marks, mut spoken) = (Markup::default(), Markup::default(), Vec::new());
+    for (column, title) in ["Origin", "Arrival", "Delivery"].into_iter().enumerate() {
+        let x = COLUMNS[column];
+        spoken.push(format!("{title}: {}.", ids(orders[column]).join(" ")));
+        marks.push(&markup!(r#"<text class="order" x="{x}%" y="18">{title}</text>"#; x, title));
+        for (place, message) in orders[column].iter().enumerate() {
+            let (y, late) = (y_of(place), text_if(message.is_late, " late"));
+            let class = text_if(message.is_delayed, "delayed") + &late;
+            marks.push(&markup!(
+                r#"<g class="{class}"><circle cx="{x}%" cy="{y}" r="13"/><text x="{x}%" y="{y}" dy="5">{}</text><text class="at" x="{x}%" y="{y}" dy="27">{:.0} ms{}</text></g>"#,
+                message.id, message.at_ms, text_if(message.is_late, ", late"); class, x, y
+            ));
+            if column > 0
+                && let Some(from) = orders[column - 1].iter().position(|other| other.id == message.id)
+            {
+                lines.push(&markup!(
+                    r#"<line class="{class}" x1="{}%" y1="{}" x2="{x}%" y2="{y}"/>"#,
+                    COLUMNS[column - 1], y_of(from); class, x, y
+                ));
+            }
+        }
+    }
+    markup!(
+        r#"<p class="goal-outcome">{}</p><svg class="goal-orders" role="img" aria-label="{}" width="100%" height="{}">{}{}</svg><p class="goal-caption">Filled messages took the delayed link. Each window had a real subscriber.</p>"#,
+        outcome(orders[0], orders[2]),
+        spoken.join(" "),
+        y_of(orders[0].len()) - 16,
+        lines,
+        marks
+    )
+}
+
+fn outcome(sent: &[SeenMessage], delivered: &[SeenMessage]) -> String {
+    let late: Vec<_> = delivered
+        .iter()
+        .filter(|message| message.is_late)
+        .map(|message| &*message.id)
+        .collect();
+    if !late.is_empty() {
+        format!("{} came too late for this window.", list(&late))
+    } else if ids(sent) == ids(delivered) {
+        "All came in the order of their origin.".to_owned()
+    } else {
+        "All came in the order of their arrival.".to_owned()
+    }
+}

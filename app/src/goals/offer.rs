@@ -1,0 +1,174 @@
+//! The one button of a scene. It starts the nodes, switches faults on, or plays, whichever comes next.
+
+use leptos::prelude::*;
+use serde::de::IgnoredAny;
+use wiber_api::{
+    faults::FaultsReport,
+    goals::{Cast, Scene, SceneRequest, SceneRuns},
+    injected,
+    node_state::ClusterSummary,
+    role::UserRole,
+    view::NodeView,
+};
+
+use super::texts::consequence;
+use crate::{
+    api::{ApiError, start_cluster},
+    live::use_live,
+    reactive::{derived, memo},
+    rest::{self, Body, Loaded, Refresh},
+    role::{IsPlayground, may},
+    ui::{ErrorNote, parts::Operation, stale::Cause},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Offer {
+    Start,
+    AllowFaults,
+    Play,
+    Nothing,
+}
+
+/// Returns what the button does now, and a sentence about that.
+fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool) -> (Offer, String) {
+    let cast = match Cast::of(scene, nodes, chosen) {
+        Ok(cast) => cast,
+        Err(why) => {
+            let cluster = ClusterSummary::of_nodes(nodes);
+            let helps = cluster.startable.iter().any(|id| cluster.lost.contains(id));
+            return (if helps { Offer::Start } else { Offer::Nothing }, why);
+        }
+    };
+    let mut voters = nodes.iter().filter(|node| cast.voters.contains(&node.id));
+    if !scene.needs_faults() || voters.all(injected::is_allowed) {
+        (Offer::Play, consequence(scene, &cast))
+    } else if can_allow {
+        (
+            Offer::AllowFaults,
+            "This scene needs faults. They stay allowed until the gateway ends.".to_owned(),
+        )
+    } else {
+        (
+            Offer::Nothing,
+            "This scene needs nodes that run with --allow-faults.".to_owned(),
+        )
+    }
+}
+
+async fn accept(offer: Offer, request: SceneRequest, runs: Loaded<SceneRuns>) -> Result<String, ApiError> {
+    match offer {
+        Offer::Start => {
+            if let Some(failed) = start_cluster().await?.errors.first() {
+                return Err(ApiError::new(format!("{}: {}", failed.node, failed.error)));
+            }
+        }
+        Offer::AllowFaults => _ = rest::send::<IgnoredAny>("POST", "/api/faults/allow", None).await?,
+        Offer::Play => {
+            runs.value.try_set(Some(
+                rest::send("POST", "/api/goals", Some(Body::json(&request))).await?,
+            ));
+            // This drops the answer of an older request that is still on its way.
+            runs.reload();
+        }
+        Offer::Nothing => {}
+    }
+    Ok(String::new())
+}
+
+pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<SceneRuns>) -> AnyView {
+    let (live, may_operate, operation) = (use_live(), may(UserRole::Operate), Operation::default());
+    let faults = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
+    let state = memo(move || {
+        let why = match Cause::of(live) {
+            _ if !may_operate => "Playing a scene needs the role operate.",
+            Some(Cause::Lost) => "The gateway does not answer.",
+            Some(Cause::Paused) => "The page is paused. Resume it to go on.",
+            None if runs.read(|all| all.runs.iter().any(|run| !run.is_over)) => {
+                "A scene is playing. The gateway undoes its changes, even if you leave."
+            }
+            None => {
+                return next(
+                    scene,
+                    &live.nodes(),
+                    chosen.read().as_deref(),
+                    faults.read(|faults| faults.can_allow),
+                );
+            }
+        };
+        (Offer::Nothing, why.to_owned())
+    });
+    let offer = move || state.read().0;
+    let is_off = move || offer() == Offer::Nothing || operation.is_running.get();
+    let is_playground = use_context().is_some_and(|IsPlayground(is)| is);
+    let asks = move || offer() == Offer::AllowFaults || (offer() == Offer::Play && !is_playground);
+    let act = move || {
+        operation.start(accept(
+            offer(),
+            SceneRequest {
+                scene,
+                node: chosen.get(),
+            },
+            runs,
+        ));
+    };
+    let press = move |event: leptos::ev::MouseEvent| {
+        // A double click on "Start the nodes" must not kill a node.
+        if event.detail() <= 1 && !asks() && !is_off() {
+            act();
+        }
+    };
+    let label = derived(move || match offer() {
+        Offer::Start => "Start the nodes",
+        Offer::AllowFaults => "Switch faults on",
+        Offer::Play | Offer::Nothing => "Play the scene",
+    });
+    let sentence = derived(move || state.get().1);
+    view! {
+        <div class="goal-offer">
+            <button
+                type="button"
+                class="btn primary needs-wasm"
+                aria-describedby="goal-effect"
+                aria-disabled=derived(move || is_off().then_some("true"))
+                popovertarget=derived(move || (asks() && !is_off()).then_some("goal-question"))
+                on:click=press
+            >
+                {label}
+            </button>
+            <p id="goal-effect" class="small q">{sentence}</p>
+            <div id="goal-question" popover="auto" role="alertdialog" aria-label="Disturb this cluster?">
+                <p><b>"Disturb this cluster? "</b>{sentence}</p>
+                <button type="button" class="btn" popovertarget="goal-question" autofocus>"Leave it alone"</button>
+                <button type="button" class="btn alarm" popovertarget="goal-question" on:click=move |_| if asks() { act(); }>
+                    "Yes, do it"
+                </button>
+            </div>
+            <ErrorNote error=derived(move || operation.result.get().and_then(Result::err).or_else(|| runs.error.get())) />
+        </div>
+    }
+    .into_any()
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_api::fixture::{blank, live};
+    use wiber_protocol::status::Role;
+
+    use super::*;
+
+    #[test]
+    fn the_button_first_offers_what_the_scene_lacks() {
+        assert_eq!(
+            next(Scene::Reads, &["n1", "n2", "n3"].map(blank), None, true).0,
+            Offer::Start
+        );
+        let nodes = [
+            live("n1", Role::Leader, 8),
+            live("n2", Role::Follower, 8),
+            live("n3", Role::Follower, 8),
+        ];
+        assert_eq!(next(Scene::Reads, &nodes, None, true).0, Offer::AllowFaults);
+        assert_eq!(next(Scene::Reads, &nodes, None, false).0, Offer::Nothing);
+        assert_eq!(next(Scene::Dedup, &nodes, None, false).0, Offer::Play);
+    }
+}

@@ -1,0 +1,171 @@
+//! The page of one scene: its controls, the findings of its newest run, that run's steps, and the nodes.
+
+use leptos::prelude::*;
+use leptos_router::{
+    NavigateOptions,
+    hooks::{use_navigate, use_query_map},
+};
+use wiber_api::{
+    goals::{Cast, Scene, SceneRun, SceneRuns, WINDOWS_MS},
+    words::encoded,
+};
+
+use super::{catalog, figures, offer, texts};
+use crate::{
+    cluster::{badge::node_badge, facts::Facts},
+    live::use_live,
+    markup::markup,
+    pages,
+    reactive::{derived, each_name, memo},
+    rest::{self, Refresh},
+    ui::{
+        glossary::explained_text,
+        parts::{block, paragraph, section, span, when},
+    },
+};
+
+/// The position in [`WINDOWS_MS`] of a window that is wider than the scene's short delay, and narrower than its long one.
+const FIRST_WINDOW: usize = 4;
+
+pub(super) fn scene(scene: Scene) -> AnyView {
+    let (live, goal, (lesson, words)) = (use_live(), catalog::goal_of(scene), texts::lesson(scene));
+    let (facts, chosen) = (Facts::of(live), chosen_node(scene));
+    let runs = rest::load::<SceneRuns>(Refresh::Seconds(1), || "/api/goals".to_owned());
+    let run = memo(move || runs.read(|all| all.runs.iter().find(|run| run.scene == scene).cloned()));
+    let steps = block(
+        "goal-steps set",
+        memo(move || figures::steps(run.read().as_ref())),
+    );
+    view! {
+        <div class="lede">
+            <h1 tabindex="-1">{goal.name}</h1>
+            <p class="gloss">{explained_text(lesson, words)}</p>
+        </div>
+        <div class="goal-controls">
+            {scene.takes_node().then(|| node_choice(scene, chosen))}
+            {offer::button(scene, chosen, runs)}
+        </div>
+        <div class="goal-nodes" role="group" aria-label="The nodes">
+            {each_name(memo(move || live.node_ids()), move |id| node_badge(id, facts))}
+        </div>
+        <div class="two">
+            {result(scene, run)}
+            {section("", "Step by step", "What the gateway did, and what the nodes answered.".into_any(), vec![steps])}
+        </div>
+        {catalog::links(Some(scene))}
+    }
+    .into_any()
+}
+
+/// Returns the node in the address, or else the scene's default. That default stays while the cluster is disturbed.
+fn chosen_node(scene: Scene) -> Memo<Option<String>> {
+    let (live, query) = (use_live(), use_query_map());
+    Memo::new(move |before: Option<&Option<String>>| {
+        let default = || Some(Cast::of(scene, &live.nodes(), None).ok()?.target);
+        let node = query
+            .read()
+            .get("node")
+            .or_else(default)
+            .or_else(|| before?.clone());
+        node.filter(|_| scene.takes_node())
+    })
+}
+
+fn node_choice(scene: Scene, chosen: Memo<Option<String>>) -> AnyView {
+    let live = use_live();
+    let link = move |id: String| {
+        let (href, name) = (
+            format!("{}&node={}", catalog::address(scene), encoded(&id)),
+            id.clone(),
+        );
+        let is_chosen = derived(move || (chosen.read().as_ref() == Some(&id)).then_some("true"));
+        view! { <a href=href aria-current=is_chosen data-noscroll="">{name}</a> }.into_any()
+    };
+    view! {
+        <nav class="goal-choice" aria-label="The scene’s node">
+            <i>"On node"</i>
+            {each_name(memo(move || live.node_ids()), link)}
+        </nav>
+    }
+    .into_any()
+}
+
+fn result(scene: Scene, run: Memo<Option<SceneRun>>) -> AnyView {
+    let live = use_live();
+    let text = |read: fn(&SceneRun) -> Option<String>| {
+        memo(move || run.read().as_ref().and_then(read).unwrap_or_default())
+    };
+    let played = memo(move || {
+        let began = run
+            .read()
+            .as_ref()
+            .map(|run| when(live, run.began_ms, live.now_ms()));
+        began
+            .map(|began| format!("From the newest run, {began}."))
+            .unwrap_or_default()
+    });
+    let (window, slider) = window_slider();
+    let has_windows = memo(move || {
+        scene == Scene::Reordering && run.read().as_ref().is_some_and(|run| run.findings.is_some())
+    });
+    let figure = memo(move || match &*run.read() {
+        Some(SceneRun {
+            findings: Some(findings),
+            ..
+        }) => figures::findings(findings, window.get()),
+        Some(run) if !run.is_over => markup!(r#"<p class="goal-blank">The scene is playing.</p>"#),
+        _ => markup!(r#"<p class="goal-blank">{}</p>"#, catalog::goal_of(scene).how),
+    });
+    let body = view! {
+        <div class="set">
+            <div role="status">
+                {paragraph("goal-summary", text(|run| Some(run.findings.as_ref()?.summary.clone())))}
+                {paragraph("goal-summary alarm", text(|run| Some(run.problems.join(" "))))}
+            </div>
+            <div hidden=derived(move || !has_windows.get())>{slider}</div>
+            {block("goal-figure", figure)}
+        </div>
+    };
+    section("", "The result", span("", played), vec![body.into_any()])
+}
+
+/// Returns the position of the address's window in [`WINDOWS_MS`], and the slider that changes it.
+fn window_slider() -> (Memo<usize>, AnyView) {
+    let (query, navigate) = (use_query_map(), use_navigate());
+    let window = memo(move || {
+        let wanted = query.read().get_str("window").and_then(|ms| ms.parse().ok());
+        WINDOWS_MS
+            .iter()
+            .position(|ms| Some(*ms) == wanted)
+            .unwrap_or(FIRST_WINDOW)
+    });
+    let moved = move |event| {
+        if let Some(ms) = event_target_value(&event)
+            .parse()
+            .ok()
+            .and_then(|place: usize| WINDOWS_MS.get(place))
+        {
+            let options = NavigateOptions {
+                replace: true,
+                ..pages::in_place()
+            };
+            navigate(
+                &format!("{}&window={ms}", catalog::address(Scene::Reordering)),
+                options,
+            );
+        }
+    };
+    let value = derived(move || window.get().to_string());
+    let words = derived(move || match WINDOWS_MS[window.get()] {
+        0 => "none".to_owned(),
+        ms => format!("{ms} ms"),
+    });
+    let slider = view! {
+        <label class="goal-window">
+            <i>"Window"</i>
+            <input type="range" class="needs-wasm" max=(WINDOWS_MS.len() - 1).to_string() prop:value=value aria-valuetext=words on:input=moved />
+            <b>{words}</b>
+        </label>
+    };
+    (window, slider.into_any())
+}

@@ -1,0 +1,31 @@
+//! Keeps the keyboard's focus in the tour when the focused link disappears, and returns it to the page afterwards.
+
+use leptos::{prelude::*, wasm_bindgen::JsCast as _};
+
+/// The instruction, directly before the main button. On that button, a space that should scroll could kill a node.
+const INSTRUCTION: &str = ".tour-step";
+const INVITATION: &str = ".tour-invite a";
+
+/// Checks the focus when the tour opens or closes, and whenever `is_done` changes, which hides the link "skip".
+pub(super) fn keep(is_done: Memo<bool>) {
+    Effect::new(move |_| {
+        is_done.track();
+        request_animation_frame(|| rescue(INSTRUCTION));
+    });
+    on_cleanup(|| request_animation_frame(|| rescue(INVITATION)));
+}
+
+/// Focuses the element `selector`, unless a visible element has the focus.
+fn rescue(selector: &str) {
+    let is_held = document().active_element().is_some_and(|focused| {
+        focused.tag_name() != "BODY" && focused.get_bounding_client_rect().width() > 0.0
+    });
+    if !is_held && let Ok(Some(element)) = document().query_selector(selector) {
+        let options = web_sys::FocusOptions::new();
+        options.set_prevent_scroll(true);
+        // Focusing fails only for an element that is not on the page.
+        let _ = element
+            .unchecked_ref::<web_sys::HtmlElement>()
+            .focus_with_options(&options);
+    }
+}

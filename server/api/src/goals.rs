@@ -1,0 +1,151 @@
+//! The JSON of `/api/goals`: the scenes that show Wiber's goals on the real cluster, and what their runs observed.
+
+mod cast;
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::status::EntryMark;
+
+pub use self::cast::Cast;
+
+/// A demonstration that the gateway plays on its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Scene {
+    Detection,
+    Recovery,
+    Dedup,
+    Reads,
+    Reordering,
+}
+
+impl Scene {
+    /// The names in addresses, requests and topics, in the order of the variants.
+    pub const NAMED: [(&str, Self); 5] = [
+        ("detection", Self::Detection),
+        ("recovery", Self::Recovery),
+        ("dedup", Self::Dedup),
+        ("reads", Self::Reads),
+        ("reordering", Self::Reordering),
+    ];
+
+    pub fn name(self) -> &'static str {
+        Self::NAMED[self as usize].0
+    }
+
+    /// Returns whether the user chooses the node that the scene disturbs.
+    pub fn takes_node(self) -> bool {
+        matches!(self, Self::Recovery | Self::Reads)
+    }
+
+    /// Returns whether the scene disturbs links. The other scenes disturb a process.
+    pub fn needs_faults(self) -> bool {
+        matches!(self, Self::Reads | Self::Reordering)
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneRequest {
+    pub scene: Scene,
+    /// For `recovery` and `reads`: the node to kill or to cut off. The default is a follower.
+    pub node: Option<String>,
+}
+
+/// The newest run of each scene since the gateway started.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneRuns {
+    pub runs: Vec<SceneRun>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneRun {
+    pub scene: Scene,
+    /// By the gateway's clock, in milliseconds since the Unix epoch.
+    pub began_ms: i64,
+    pub steps: Vec<SceneStep>,
+    /// `null` while the scene plays, and if it has failed.
+    pub findings: Option<SceneFindings>,
+    /// A sentence for the scene's failure, and for each change that could not be undone.
+    pub problems: Vec<String>,
+    pub is_over: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneStep {
+    /// The time from the start of the run to the end of the step.
+    pub at_ms: f64,
+    pub text: String,
+    /// The step's commands of the line protocol after `> `, and the last line of each answer after `< `.
+    pub lines: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneFindings {
+    /// The result in one sentence.
+    pub summary: String,
+    pub rows: Vec<ReadingRow>,
+    /// For `recovery`: the last entries that the node found, if its status still lists them.
+    pub found: Vec<EntryMark>,
+    /// For `recovery`: the first entries that the node fetched.
+    pub fetched: Vec<EntryMark>,
+    /// For `reordering`: the messages in the order of their origin, with the times of their sending.
+    pub sent: Vec<SeenMessage>,
+    /// For `reordering`: what the subscriber with each of the windows received. The first one has no window.
+    pub received: Vec<Vec<SeenMessage>>,
+}
+
+/// The windows of the subscribers in the scene `reordering`. 0 stands for a subscription in the order of the log.
+pub const WINDOWS_MS: [u64; 7] = [0, 50, 100, 200, 400, 600, 1_000];
+
+/// Readings that stand side by side.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReadingRow {
+    pub title: String,
+    pub readings: Vec<SceneReading>,
+}
+
+/// One observed value.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SceneReading {
+    pub label: String,
+    pub value: String,
+    pub note: String,
+    /// Whether the value shows a failure or outdated data.
+    pub is_alarm: bool,
+}
+
+impl SceneReading {
+    pub fn new(label: &str, value: &str, note: &str) -> Self {
+        Self {
+            label: label.to_owned(),
+            value: value.to_owned(),
+            note: note.to_owned(),
+            is_alarm: false,
+        }
+    }
+
+    #[must_use]
+    pub fn alarm_if(self, is_alarm: bool) -> Self {
+        Self { is_alarm, ..self }
+    }
+}
+
+/// A message of the scene `reordering`, when the gateway sent or received it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SeenMessage {
+    pub id: String,
+    /// The time since the subscribers were ready.
+    pub at_ms: f64,
+    /// Whether the message took the delayed link.
+    pub is_delayed: bool,
+    /// Whether the node marked the message as late.
+    pub is_late: bool,
+}

@@ -1,0 +1,119 @@
+//! Decides whether a scene is safe to play, and on which nodes. The page explains the decision, and the gateway enforces it.
+
+use super::Scene;
+use crate::{
+    injected,
+    node_state::ClusterSummary,
+    view::{NodeView, ProcessState},
+    words::list,
+};
+
+/// The nodes of a scene.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cast {
+    pub leader: String,
+    /// The node that the scene kills, freezes, cuts off or delays.
+    pub target: String,
+    pub voters: Vec<String>,
+}
+
+impl Cast {
+    /// Chooses the nodes, or says why the cluster cannot afford the scene. The nodes refuse forbidden faults themselves.
+    pub fn of(scene: Scene, nodes: &[NodeView], chosen: Option<&str>) -> Result<Self, String> {
+        let cluster = ClusterSummary::of_nodes(nodes);
+        if cluster.running.is_empty() {
+            return Err("No node is running.".to_owned());
+        }
+        if let Some(fault) = nodes.iter().flat_map(injected::faults_of).next() {
+            return Err(format!("Heal all faults first: {}.", injected::describe(&fault)));
+        }
+        if cluster.voters < 3 {
+            return Err("A scene needs a cluster of at least three nodes.".to_owned());
+        }
+        if !cluster.lost.is_empty() {
+            return Err(format!("A scene needs all nodes, also {}.", list(&cluster.lost)));
+        }
+        let leader = cluster.leader.filter(|_| cluster.verdict.may_fail > 0);
+        let leader = leader.ok_or("A scene needs a leader, and a cluster that can lose any one node.")?;
+        let voters = cluster.alive;
+        let target = voters.iter().find(|id| match (scene, chosen) {
+            (Scene::Detection | Scene::Dedup, _) => **id == leader,
+            (_, Some(chosen)) if scene.takes_node() => *id == chosen,
+            _ => **id != leader,
+        });
+        let target = target
+            .ok_or("The chosen node is no voter of this cluster.")?
+            .clone();
+        let is_supervised = |node: &NodeView| {
+            node.start_refusal.is_none()
+                && matches!(node.process, ProcessState::Running { by_gateway: true, .. })
+        };
+        if !scene.needs_faults() && !nodes.iter().any(|node| node.id == target && is_supervised(node)) {
+            return Err(format!(
+                "This gateway did not start {target} or cannot start it again, so a scene leaves its process alone."
+            ));
+        }
+        Ok(Self {
+            leader,
+            target,
+            voters,
+        })
+    }
+
+    /// Returns the voters without the target.
+    pub fn others(&self) -> Vec<&str> {
+        let voters = self.voters.iter().map(String::as_str);
+        voters.filter(|id| *id != self.target).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::status::Role;
+
+    use super::*;
+    use crate::fixture::{blank, cut, gone, live};
+
+    fn healthy() -> [NodeView; 3] {
+        [
+            live("n1", Role::Leader, 8),
+            live("n2", Role::Follower, 8),
+            live("n3", Role::Follower, 8),
+        ]
+    }
+
+    #[test]
+    fn only_two_scenes_take_the_chosen_node() {
+        let targets = Scene::NAMED.map(|(_, scene)| Cast::of(scene, &healthy(), Some("n3")).unwrap().target);
+        assert_eq!(targets, ["n1", "n3", "n1", "n3", "n2"]);
+        assert!(Cast::of(Scene::Reads, &healthy(), Some("n9")).is_err());
+    }
+
+    #[test]
+    fn no_scene_plays_on_a_weakened_cluster() {
+        let (mut short, mut bridged, mut frozen) = (healthy(), healthy(), healthy());
+        short[2] = gone("n3", true);
+        cut(&mut bridged, 1, "n3");
+        frozen[1].frozen = true;
+        for nodes in [short, bridged, frozen, ["n1", "n2", "n3"].map(blank)] {
+            for (name, scene) in Scene::NAMED {
+                assert!(Cast::of(scene, &nodes, None).is_err(), "{name}: {nodes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_process_of_another_supervisor_is_not_killed() {
+        let mut nodes = healthy();
+        nodes[0].process = ProcessState::Running {
+            pid: 1,
+            by_gateway: false,
+        };
+        assert!(
+            Cast::of(Scene::Dedup, &nodes, None)
+                .unwrap_err()
+                .contains("did not start n1")
+        );
+        assert!(Cast::of(Scene::Reads, &nodes, Some("n1")).is_ok());
+    }
+}

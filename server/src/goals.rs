@@ -1,0 +1,135 @@
+//! Plays the scenes of the Goals page, one at a time. A scene runs in a task of the gateway, which undoes its changes
+//! however it ends. So a user who leaves the page leaves nothing broken.
+
+mod dedup;
+mod detection;
+mod line;
+mod reads;
+mod recovery;
+mod reordering;
+mod stage;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::anyhow;
+use futures_util::FutureExt as _;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use wiber_api::{
+    goals::{Cast, Scene, SceneFindings, SceneRequest, SceneRun, SceneRuns},
+    injected,
+    service::ServiceError,
+};
+use wiber_client::Client;
+
+use self::stage::Stage;
+use crate::{cluster::now_ms, faults::Faults};
+
+/// A scene that takes longer fails, and its changes are undone.
+const SCENE_TIMEOUT: Duration = Duration::from_secs(40);
+
+type SharedRun = Arc<Mutex<SceneRun>>;
+
+pub(crate) struct Goals {
+    faults: Faults,
+    client: Client,
+    closing: CancellationToken,
+    /// A scene holds the only permit until its changes are undone.
+    turn: Arc<Semaphore>,
+    runs: Mutex<[Option<SharedRun>; Scene::NAMED.len()]>,
+}
+
+impl Goals {
+    pub(crate) fn new(faults: Faults, client: Client, closing: CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            faults,
+            client,
+            closing,
+            turn: Semaphore::new(1).into(),
+            runs: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn runs(&self) -> SceneRuns {
+        let runs = self.runs.lock();
+        SceneRuns {
+            runs: runs.iter().flatten().map(|run| run.lock().clone()).collect(),
+        }
+    }
+
+    /// Begins a scene, unless another one plays or the cluster cannot afford it.
+    pub(crate) fn begin(&self, request: &SceneRequest) -> Result<(), ServiceError> {
+        let turn = self.turn.clone().try_acquire_owned();
+        let turn =
+            turn.map_err(|_| ServiceError::WrongState("Another scene is still playing.".to_owned()))?;
+        let (scene, cast) = (request.scene, self.cast(request)?);
+        let run = Arc::new(Mutex::new(SceneRun {
+            scene,
+            began_ms: now_ms(),
+            steps: Vec::new(),
+            findings: None,
+            problems: Vec::new(),
+            is_over: false,
+        }));
+        self.runs.lock()[scene as usize] = Some(run.clone());
+        let stage = Stage::new(self.faults.clone(), self.client.clone(), cast, run.clone());
+        let closing = self.closing.clone();
+        tokio::spawn(async move {
+            let played = tokio::select! {
+                biased;
+                () = closing.cancelled() => Err(anyhow!("the gateway shuts down")),
+                () = tokio::time::sleep(SCENE_TIMEOUT) => Err(anyhow!("it took more than {SCENE_TIMEOUT:?}")),
+                played = play(scene, &stage) => played,
+            };
+            match played {
+                Ok(findings) => run.lock().findings = Some(findings),
+                Err(error) => stage.report("The scene has failed", Err(error)),
+            }
+            stage.clear(&closing).await;
+            drop(turn);
+            run.lock().is_over = true;
+        });
+        Ok(())
+    }
+
+    /// Waits until no scene plays.
+    pub(crate) async fn ended(&self) {
+        drop(self.turn.acquire().await);
+    }
+
+    fn cast(&self, request: &SceneRequest) -> Result<Cast, ServiceError> {
+        let nodes = self.faults.cluster.view().nodes;
+        let cast =
+            Cast::of(request.scene, &nodes, request.node.as_deref()).map_err(ServiceError::WrongState)?;
+        let refusing = nodes
+            .iter()
+            .find(|node| cast.voters.contains(&node.id) && !injected::is_allowed(node));
+        if let Some(node) = refusing.filter(|_| request.scene.needs_faults()) {
+            return Err(ServiceError::Forbidden(format!(
+                "This scene injects faults, but {} was not started with --allow-faults.",
+                node.id
+            )));
+        }
+        // Creating a topic would switch the format, and so end the way back to an older release. A new cluster
+        // switches by itself.
+        let mut statuses = nodes.iter().filter_map(|node| node.live_status());
+        if statuses.any(|status| status.record_count > 0 && status.log_format < Some(2)) {
+            return Err(ServiceError::WrongState(
+                "A scene needs log format 2 or later. See `wiber switch-format`.".to_owned(),
+            ));
+        }
+        Ok(cast)
+    }
+}
+
+async fn play(scene: Scene, stage: &Stage) -> anyhow::Result<SceneFindings> {
+    let playing = match scene {
+        Scene::Detection => detection::play(stage).boxed(),
+        Scene::Recovery => recovery::play(stage).boxed(),
+        Scene::Dedup => dedup::play(stage).boxed(),
+        Scene::Reads => reads::play(stage).boxed(),
+        Scene::Reordering => reordering::play(stage).boxed(),
+    };
+    playing.await
+}

@@ -1,0 +1,85 @@
+//! Compares a local and a strong read of one node: connected, cut off while the others store a message, and healed.
+
+use wiber_api::{
+    goals::{ReadingRow, SceneFindings, SceneReading},
+    words::{counted, list, millis},
+};
+use wiber_protocol::status::{Fault, FaultKind};
+
+use super::{line::Exchange, stage::Stage};
+
+/// A successful read is timed this often, because one time of less than a millisecond is mostly noise.
+const ROUNDS: usize = 9;
+
+pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
+    let (node, others) = (&stage.cast.target, stage.cast.others());
+    stage.create_topic().await?;
+    stage
+        .publish(&stage.cast.leader, "first", "The door is open")
+        .await?;
+    stage.tell("Stored the first message.", &[]);
+    stage.read_current(node).await?;
+    let connected = compare(stage, "is connected", 1).await?;
+    for other in &others {
+        stage
+            .inject(Fault::new(FaultKind::Cut, node, Some(other), 1))
+            .await?;
+        stage
+            .inject(Fault::new(FaultKind::Cut, other, Some(node), 1))
+            .await?;
+    }
+    stage.tell(&format!("Cut {node} off from {}.", list(&others)), &[]);
+    let leader = stage.other_leader().await?;
+    stage.publish(&leader, "second", "The door is closed").await?;
+    stage.tell(&format!("Stored a second message through {leader}."), &[]);
+    let cut_off = compare(stage, "is cut off", 2).await?;
+    stage.heal().await?;
+    stage.read_current(node).await?;
+    let healed = compare(stage, "is back", 2).await?;
+    Ok(SceneFindings {
+        summary: format!(
+            "While {node} was cut off, a local read got {}, and a strong read got {}.",
+            cut_off.readings[0].value, cut_off.readings[1].value
+        ),
+        rows: vec![connected, cut_off, healed],
+        ..SceneFindings::default()
+    })
+}
+
+/// Reads in both ways, while the cluster has acknowledged `stored` messages.
+async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
+    let node = &stage.cast.target;
+    let (local, strong) = (median(stage, "local").await?, median(stage, "strong").await?);
+    stage.tell(&format!("Read from {node} in both ways."), &[&local, &strong]);
+    Ok(ReadingRow {
+        title: format!("{node} {phase}"),
+        readings: vec![
+            reading("local read", &local, stored),
+            reading("strong read", &strong, stored),
+        ],
+    })
+}
+
+/// Returns the read with the median time, or the first refused one.
+async fn median(stage: &Stage, consistency: &str) -> anyhow::Result<Exchange> {
+    let (mut line, mut reads) = (stage.connect(&stage.cast.target).await?, Vec::new());
+    for _ in 0..ROUNDS {
+        let read = line.ask(&format!("READ {} --{consistency}", stage.topic)).await?;
+        if !read.is_ok() {
+            return Ok(read);
+        }
+        reads.push(read);
+    }
+    reads.sort_by(|one, other| one.took_ms.total_cmp(&other.took_ms));
+    Ok(reads.swap_remove(ROUNDS / 2))
+}
+
+fn reading(label: &str, read: &Exchange, stored: u64) -> SceneReading {
+    let (took, is_stale) = (millis(read.took_ms), read.records < stored);
+    if !read.is_ok() {
+        return SceneReading::new(label, "a refusal", &format!("after {took} ms")).alarm_if(true);
+    }
+    let value = format!("{} of {}", read.records, counted(stored, "message", "messages"));
+    let age = if is_stale { "out of date" } else { "current" };
+    SceneReading::new(label, &value, &format!("in {took} ms, {age}")).alarm_if(is_stale)
+}

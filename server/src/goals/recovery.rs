@@ -1,0 +1,163 @@
+//! Kills a node, stores messages without it, and reports what it finds on its disk and what it fetches.
+
+use std::ops::RangeInclusive;
+
+use anyhow::Context as _;
+use wiber_api::{
+    goals::{ReadingRow, SceneFindings, SceneReading},
+    view::ClusterView,
+    words::{bytes, counted, grouped},
+};
+use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
+
+use super::stage::Stage;
+
+/// The number of messages before the kill, and in all.
+const EARLY: u64 = 3;
+const ALL: u64 = 8;
+/// The figure gets at most this many found entries, and as many fetched ones.
+const DRAWN: usize = 6;
+
+pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
+    let node = &stage.cast.target;
+    stage.create_topic().await?;
+    publish(stage, &stage.cast.leader, 1..=EARLY).await?;
+    let before = stage.read_current(node).await?;
+    stage.tell(&format!("{node} has {} messages.", before.records), &[&before]);
+    stage.kill().await?;
+    let leader = stage.other_leader().await?;
+    publish(stage, &leader, EARLY + 1..=ALL).await?;
+    stage.revive().await?;
+    let after = stage.read_current(node).await?;
+    stage.tell(&format!("{node} has {} messages.", after.records), &[&after]);
+    // The view lags behind the node, so wait for a status from after the read.
+    let read_at_ms = crate::cluster::now_ms();
+    let current = |view: &ClusterView| {
+        let status = view.node(node)?.live_status()?;
+        (status.at_us / 1_000 > read_at_ms).then(|| status.clone())
+    };
+    let status = stage.until("the status of the restarted node", current).await?;
+    let disk = status
+        .recovered
+        .with_context(|| format!("{node} runs an older version, which does not report what it found"))?;
+    Ok(findings(&status, disk, &leader, [before.records, after.records]))
+}
+
+async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> anyhow::Result<()> {
+    for number in numbers.clone() {
+        stage
+            .publish(leader, &format!("m-{number}"), "Remember me")
+            .await?;
+    }
+    stage.tell(
+        &format!(
+            "Stored the messages {} to {} through {leader}.",
+            numbers.start(),
+            numbers.end()
+        ),
+        &[],
+    );
+    Ok(())
+}
+
+/// Splits the end of the log into found and fetched entries. An entry of a newer term has replaced a found one.
+fn split(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
+    tail.split_at(
+        tail.partition_point(|entry| entry.index <= disk.last_index && entry.term <= disk.last_term),
+    )
+}
+
+fn findings(
+    status: &NodeStatus,
+    disk: RecoveredLog,
+    leader: &str,
+    [before, after]: [u64; 2],
+) -> SceneFindings {
+    let (node, (found, fetched)) = (&status.id, split(&status.tail, disk));
+    let kept = found.last().map_or(disk.last_index, |entry| entry.index);
+    let count = counted(status.last_log_index.saturating_sub(kept), "entry", "entries");
+    let range = format!("{} to {}", grouped(kept + 1), grouped(status.last_log_index));
+    SceneFindings {
+        summary: format!(
+            "{node} found its log up to entry {} on its disk, and fetched {count} from {leader}.",
+            grouped(disk.last_index)
+        ),
+        rows: vec![
+            ReadingRow {
+                title: format!("Found on {node}’s disk"),
+                readings: on_disk(disk),
+            },
+            ReadingRow {
+                title: format!("Fetched from {leader}"),
+                readings: vec![
+                    SceneReading::new("log", &count, &range),
+                    SceneReading::new(
+                        "the scene’s topic",
+                        &counted(after.saturating_sub(before), "message", "messages"),
+                        &format!("{node} now has {after} of {ALL}"),
+                    )
+                    .alarm_if(after != ALL),
+                ],
+            },
+        ],
+        found: found[found.len().saturating_sub(DRAWN)..].to_vec(),
+        fetched: fetched.iter().take(DRAWN).copied().collect(),
+        ..SceneFindings::default()
+    }
+}
+
+fn on_disk(disk: RecoveredLog) -> Vec<SceneReading> {
+    let up_to = |index| format!("to entry {}", grouped(index));
+    let size = format!(
+        "{} in {}",
+        bytes(disk.bytes),
+        counted(disk.segments, "segment", "segments")
+    );
+    let mut readings = vec![
+        SceneReading::new("log", &up_to(disk.last_index), &size),
+        SceneReading::new(
+            "vote",
+            &format!("term {}", disk.voted_term),
+            "so it cannot vote twice",
+        ),
+        match disk.checkpoint_index {
+            Some(index) => SceneReading::new("checkpoint", &up_to(index), "it applies the rest again"),
+            None => SceneReading::new("checkpoint", "none yet", "it applies the log again"),
+        },
+    ];
+    if disk.torn_bytes > 0 {
+        readings.push(SceneReading::new(
+            "incomplete write",
+            &bytes(disk.torn_bytes),
+            "truncated",
+        ));
+    }
+    readings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_entry_counts_as_fetched() {
+        let tail = [(4, 1), (5, 1), (6, 2), (7, 2)].map(|(index, term)| EntryMark {
+            index,
+            term,
+            ..EntryMark::default()
+        });
+        let fetched = |last_index, last_term| {
+            split(
+                &tail,
+                RecoveredLog {
+                    last_index,
+                    last_term,
+                    ..RecoveredLog::default()
+                },
+            )
+            .1
+            .len()
+        };
+        assert_eq!([fetched(6, 2), fetched(6, 1), fetched(2, 1)], [1, 2, 4]);
+    }
+}

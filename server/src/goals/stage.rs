@@ -1,0 +1,245 @@
+//! What a scene can do to the cluster. The stage notes each change before it makes it, and undoes all of them at the end.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wiber_api::{
+    goals::{Cast, SceneStep},
+    service::{NodeAction, ServiceError},
+    view::ClusterView,
+};
+use wiber_client::Client;
+use wiber_protocol::{status::Fault, topic_op::TopicSettings};
+
+use super::{
+    SharedRun,
+    line::{Exchange, Line, ms_since},
+};
+use crate::{faults::Faults, own_cluster::OwnCluster};
+
+/// The description of a scene's topic. No topic without it is deleted.
+const MARK: &str = "a scene of the Goals page";
+/// A scene deletes at most this many topics that crashed gateways left behind.
+const LEFTOVERS: u64 = 100;
+/// How long a scene waits for one thing to happen, and how often it looks.
+const PATIENCE: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+struct Changes {
+    has_topic: bool,
+    faults: Vec<Fault>,
+    /// The action that brings the target's process back.
+    revival: Option<NodeAction>,
+}
+
+pub(super) struct Stage {
+    pub cast: Cast,
+    /// The name of the scene's topic, which has a random part.
+    pub topic: String,
+    faults: Faults,
+    client: Client,
+    run: SharedRun,
+    began: Instant,
+    changes: Mutex<Changes>,
+}
+
+impl Stage {
+    pub(super) fn new(faults: Faults, client: Client, cast: Cast, run: SharedRun) -> Self {
+        Self {
+            cast,
+            topic: format!("scene.{:08x}", rand::random::<u32>()),
+            faults,
+            client,
+            run,
+            began: Instant::now(),
+            changes: Mutex::default(),
+        }
+    }
+
+    /// Adds a finished step to the run.
+    pub(super) fn tell(&self, text: &str, exchanges: &[&Exchange]) {
+        let mut lines = Vec::new();
+        for exchange in exchanges {
+            lines.extend(exchange.command.lines().map(|line| format!("> {line}")));
+            lines.push(format!("< {}", exchange.answer));
+        }
+        self.run.lock().steps.push(SceneStep {
+            at_ms: ms_since(self.began),
+            text: text.to_owned(),
+            lines,
+        });
+    }
+
+    /// Adds an error to the run, after the words `failure`.
+    pub(super) fn report(&self, failure: &str, result: anyhow::Result<()>) {
+        if let Err(error) = result {
+            let problem = format!("{failure}: {}.", format!("{error:#}").trim_end_matches('.'));
+            tracing::warn!("Goals page: {problem}");
+            self.run.lock().problems.push(problem);
+        }
+    }
+
+    pub(super) async fn create_topic(&self) -> anyhow::Result<()> {
+        let (client, topic) = (&self.client, &self.topic);
+        for old in client
+            .topics_page_detailed(Some("scene.*"), None, LEFTOVERS)
+            .await?
+        {
+            if old.settings.is_some_and(|settings| settings.description == MARK) {
+                client.delete_topic(&old.line.topic).await?;
+            }
+        }
+        ensure!(
+            client.topic(topic).await?.is_none(),
+            "the topic {topic} exists already"
+        );
+        self.changes.lock().has_topic = true;
+        let settings = TopicSettings {
+            description: MARK.to_owned(),
+            ..TopicSettings::default()
+        };
+        client.create_topic(topic, settings).await?;
+        self.tell(&format!("Created the topic {topic}."), &[]);
+        Ok(())
+    }
+
+    pub(super) async fn connect(&self, node: &str) -> anyhow::Result<Line> {
+        let spec = self.faults.supervisor.running_spec(node)?;
+        OwnCluster::of(&self.faults.cluster.view()).check(&spec)?;
+        Line::open(&spec).await
+    }
+
+    /// Repeats a command until the node accepts it, as a client does during an election.
+    async fn insist(&self, node: &str, command: &str) -> anyhow::Result<Exchange> {
+        let (mut line, began) = (self.connect(node).await?, Instant::now());
+        loop {
+            let exchange = line.ask(command).await?;
+            if exchange.is_ok() || began.elapsed() > PATIENCE {
+                return exchange.successful();
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn publish(&self, node: &str, id: &str, text: &str) -> anyhow::Result<Exchange> {
+        self.insist(
+            node,
+            &format!("PUBLISH {} {} --id {id}\n{text}", self.topic, text.len()),
+        )
+        .await
+    }
+
+    /// Reads the node's own copy of the topic as soon as that copy is current.
+    pub(super) async fn read_current(&self, node: &str) -> anyhow::Result<Exchange> {
+        self.insist(node, &format!("READ {} --strong", self.topic)).await
+    }
+
+    /// Waits until `find` finds something in the gateway's view. `what` names it in the error.
+    pub(super) async fn until<T>(
+        &self,
+        what: &str,
+        find: impl Fn(&ClusterView) -> Option<T>,
+    ) -> anyhow::Result<T> {
+        let began = Instant::now();
+        loop {
+            if let Some(found) = find(&self.faults.cluster.view()) {
+                return Ok(found);
+            }
+            ensure!(
+                began.elapsed() < PATIENCE,
+                "waited {PATIENCE:?} in vain for {what}"
+            );
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a node other than the target leads, and returns its name.
+    pub(super) async fn other_leader(&self) -> anyhow::Result<String> {
+        let find = |view: &ClusterView| {
+            let leader = view.leader().filter(|leader| leader.id != self.cast.target)?;
+            Some((leader.id.clone(), leader.status.as_ref()?.term))
+        };
+        let (leader, term) = self.until("a new leader", find).await?;
+        if leader != self.cast.leader {
+            self.tell(&format!("{leader} won the election of term {term}."), &[]);
+        }
+        Ok(leader)
+    }
+
+    pub(super) async fn inject(&self, fault: Fault) -> anyhow::Result<()> {
+        fault.clone().apply_to(&mut self.changes.lock().faults);
+        Ok(self.faults.set(&fault).await?)
+    }
+
+    /// Heals the scene's own faults.
+    pub(super) async fn heal(&self) -> anyhow::Result<()> {
+        let faults = self.changes.lock().faults.clone();
+        if !faults.is_empty() {
+            let problems = self.faults.heal(&faults).await;
+            ensure!(problems.is_empty(), problems.join(" "));
+            self.changes.lock().faults.clear();
+            self.tell(&format!("Healed the links of {}.", self.cast.target), &[]);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn kill(&self) -> anyhow::Result<()> {
+        self.changes.lock().revival = Some(NodeAction::Start);
+        Ok(self.act(NodeAction::Kill, "was killed with SIGKILL").await?)
+    }
+
+    pub(super) async fn freeze(&self) -> anyhow::Result<()> {
+        self.changes.lock().revival = Some(NodeAction::Resume);
+        Ok(self
+            .act(
+                NodeAction::Freeze,
+                "was frozen with SIGSTOP. Its connections stay open",
+            )
+            .await?)
+    }
+
+    /// Starts or resumes the target, if the scene has killed or frozen it.
+    pub(super) async fn revive(&self) -> anyhow::Result<()> {
+        let Some(action) = self.changes.lock().revival else {
+            return Ok(());
+        };
+        match self.act(action, "runs again").await {
+            // In the wrong state, somebody else has acted on the node meanwhile.
+            Ok(()) | Err(ServiceError::WrongState(_)) => self.changes.lock().revival = None,
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    async fn act(&self, action: NodeAction, done: &str) -> Result<(), ServiceError> {
+        let target = &self.cast.target;
+        self.faults.supervisor.act(target.clone(), action).await?;
+        self.tell(&format!("{target} {done}."), &[]);
+        Ok(())
+    }
+
+    async fn delete_topic(&self) -> anyhow::Result<()> {
+        if self.changes.lock().has_topic {
+            let deleted = timeout(PATIENCE, self.client.delete_topic(&self.topic)).await;
+            deleted.context("the cluster does not answer")??;
+            self.tell(&format!("Deleted the topic {}.", self.topic), &[]);
+        }
+        Ok(())
+    }
+
+    /// Undoes all changes. A gateway that shuts down stops its nodes anyway, and starts none.
+    pub(super) async fn clear(&self, closing: &CancellationToken) {
+        self.report("A fault is not healed", self.heal().await);
+        if !closing.is_cancelled() {
+            self.report("A node does not run again", self.revive().await);
+        }
+        self.report(
+            "The scene’s topic stays until a later scene deletes it",
+            self.delete_topic().await,
+        );
+    }
+}
