@@ -77,6 +77,7 @@ nav:
           - schedules.md
           - outbox.md
       - Keep messages:
+          - conversations.md
           - topics.md
       - Write a program:
           - python.md

@@ -8,6 +8,7 @@ mod access;
 mod audit;
 mod consumers;
 mod controls;
+mod conversations;
 mod crashes;
 mod following;
 mod group;
@@ -35,6 +36,7 @@ use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits}
 pub use self::{
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
+    conversations::{ConversationWatch, MarkError},
     following::Following,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},

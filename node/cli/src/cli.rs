@@ -14,6 +14,7 @@ use crate::{
     clean::CleanOptions,
     clock::ClockOptions,
     completions::CompletionsOptions,
+    dm::DmOptions,
     exit::{fail, refuse},
     groups::GroupsOptions,
     history::HistoryOptions,
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Sub(SubOptions),
     /// Print the newest records of a topic, or the records from an offset or a time on
     History(HistoryOptions),
+    /// Send and read direct messages, or list a person's conversations
+    Dm(DmOptions),
     /// Print a topic or a pattern of topics as JSON lines, with their settings
     Export(ExportOptions),
     /// Store the output of `wiber export`, or copy the streams of a NATS server

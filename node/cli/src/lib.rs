@@ -16,6 +16,7 @@ mod clean;
 mod cli;
 mod clock;
 mod completions;
+mod dm;
 mod end;
 pub mod exit;
 mod format;
@@ -72,6 +73,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Cancel(options) => topics::cancel::run(&options),
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),
+        cli::Command::Dm(options) => dm::run(&options),
         cli::Command::Status(options) => status::run(&options),
         cli::Command::Topics(options) => topics::run(&options),
         cli::Command::Jobs(options) => jobs::run(&options),

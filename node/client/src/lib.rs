@@ -45,6 +45,7 @@ mod backoff;
 mod batch;
 mod connect;
 mod connection_error;
+mod conversations;
 mod detailed;
 mod dialer;
 mod group;
@@ -87,6 +88,7 @@ pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
+    conversation::{Conversation, ConversationPage, LastMessage},
     job::{
         Attempt, AttemptOutcome, Bucket, ChildCounts, ChildJob, ChildPage, ChildQuery, Durations, Enqueued,
         Figures, JobFilter, JobOptions, JobPage, JobProgress, JobRecord, JobSignal, JobStatus, JobStep,
@@ -100,8 +102,8 @@ pub use wiber_protocol::{
     },
     lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{
-        Consistency, Crashed, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
-        RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
+        Consistency, ConversationQuery, Crashed, GroupDetails, GroupLine, LineError, PublishOptions,
+        RecordDetails, RecordLine, RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     progress::Harm,
     record::Delay,
@@ -119,6 +121,7 @@ use crate::{
 pub use crate::{
     batch::BatchError,
     connect::ConnectError,
+    conversations::{ConversationWatch, DirectMessage},
     detailed::{Detailed, DetailedPage},
     group::job::{EnqueueError, JobHandle},
     group::result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
@@ -149,6 +152,8 @@ pub use crate::{
 const MAX_BEGINNING_PULLS: usize = 256;
 /// So many reads of jobs have room of a meter at once. The others wait, so that other reads find room while these lack a majority.
 const MAX_METERED_JOB_READS: usize = 16;
+/// So many read markers are moved at once, each on a connection of its own. The others wait.
+const MAX_MARKS: usize = 64;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
 /// and all subscriptions and group members have ended.
@@ -185,6 +190,8 @@ struct Inner {
     job_read_turns: tokio::sync::Semaphore,
     /// The turn of the wait for a result that asks for its job's state.
     fate_turn: tokio::sync::Semaphore,
+    /// The turns of the read markers.
+    mark_turns: tokio::sync::Semaphore,
 }
 
 impl Client {
@@ -220,6 +227,7 @@ impl Client {
                 pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
                 job_read_turns: tokio::sync::Semaphore::new(MAX_METERED_JOB_READS),
                 fate_turn: tokio::sync::Semaphore::new(1),
+                mark_turns: tokio::sync::Semaphore::new(MAX_MARKS),
             }),
             inbox: Arc::default(),
             waits: Arc::default(),

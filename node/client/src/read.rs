@@ -46,6 +46,7 @@ pub struct Read {
     pub(crate) select: ReadSelect,
     pub(crate) limit: u64,
     max_bytes: usize,
+    before: Option<u64>,
     pub(crate) consistency: Consistency,
 }
 
@@ -58,6 +59,7 @@ impl Read {
             select: ReadSelect::All,
             limit: u64::MAX,
             max_bytes: MAX_READ_BYTES,
+            before: None,
             consistency: Consistency::Strong,
         }
     }
@@ -76,6 +78,13 @@ impl Read {
     #[must_use]
     pub fn limit(mut self, records: u64) -> Self {
         self.limit = records;
+        self
+    }
+
+    /// Makes one page of [`ReadFrom::Last`] end below this offset, to page backwards. Gaps do not shorten the page.
+    #[must_use]
+    pub fn before(mut self, offset: u64) -> Self {
+        self.before = Some(offset);
         self
     }
 
@@ -111,6 +120,10 @@ impl Read {
             ..ReadCommand::new(&self.topic, start)
         });
         command.write(&mut line)?;
+        if let Some(offset) = self.before {
+            line.pop();
+            line.extend(format!(" --before {offset}\n").bytes());
+        }
         Ok(line.into())
     }
 }

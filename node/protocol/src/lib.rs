@@ -9,6 +9,7 @@ pub mod census;
 pub mod clients;
 pub mod codec;
 pub mod config;
+pub mod conversation;
 pub mod denial;
 pub mod entry;
 pub mod event;

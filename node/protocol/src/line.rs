@@ -33,8 +33,9 @@ pub use command::{
     check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{
-    ConnectionCommand, Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite,
-    JobsCommand, StepCommand, StepRequest, check_name,
+    ConnectionCommand, ConversationCommand, ConversationQuery, ConversationReply, Crashed, DoneCommand,
+    FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand, StepCommand, StepRequest,
+    check_name,
 };
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,

@@ -1,5 +1,6 @@
 //! Answers the commands of one client in their order, and writes the output of its subscriptions in between.
 
+mod conversations;
 mod follow;
 mod groups;
 mod jobs;
@@ -21,8 +22,8 @@ use wiber_broker::{
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
     line::{
-        Command, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand,
-        TopicDetails, WorkReply,
+        Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand,
+        ReadCommand, Reply, ScheduleCommand, TopicDetails, WorkReply,
     },
     pattern::Pattern,
     revocation::ConnectionName,
@@ -58,6 +59,7 @@ pub(super) enum Step {
     Command(Box<[u8]>),
     /// A pull that was submitted behind an answer, and its wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
+    Conversation(Box<ConversationCommand>),
     Jobs(Box<JobsCommand>),
     Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
@@ -233,6 +235,7 @@ impl Responder<'_> {
                 Some(Step::Pull(pull)) => Box::pin(self.end_pull(*pull, &mut deliveries)).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
+                Some(Step::Conversation(command)) => Box::pin(self.conversation(*command)).await?,
                 Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
                 Some(Step::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
@@ -273,6 +276,9 @@ impl Responder<'_> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
         let Ok(command) = Command::parse(line) else {
+            if let Some(Ok((read, before))) = ReadCommand::parse_before(line) {
+                return Box::pin(self.read(&read, before)).await;
+            }
             let command = KeySubscribeCommand::parse(line).expect("the reader has parsed the line");
             self.await_member_changes().await?;
             return self.subscribe(&command).await;
@@ -292,7 +298,7 @@ impl Responder<'_> {
             }
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,
-            Command::Read(read) => self.read(&read).await?,
+            Command::Read(read) => self.read(&read, u64::MAX).await?,
             Command::Nack { topic, group, offset } => self.nack(topic, group, offset).await,
             Command::Work(work) => Box::pin(self.work(work, deliveries)).await?,
             Command::Groups { pattern } => {

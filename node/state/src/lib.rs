@@ -30,6 +30,7 @@ mod now;
 mod old_groups;
 mod overlaps;
 mod paged;
+mod people;
 mod read;
 mod restores;
 mod revocations;
@@ -85,6 +86,7 @@ pub use index::{
 pub use invariant::{Invariant, Violation};
 pub use jobs::{HISTOGRAM_BOUNDS_MS, JobNews, Jobs, NameTotals, Signal, StoredResult};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
+pub use people::People;
 pub use read::{
     find::Found,
     jobs::{Glance, JobData, JobView, QueueTotals, SearchPosition, SearchStep},
@@ -105,7 +107,7 @@ pub use streams::{
 pub use sweeps::Sweeps;
 pub use table::{DeliveryTerms, Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
-pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
+pub use topics::{DELETED_TOPIC_MS, Topics, Totals, is_hidden};
 pub use upkeep::UpkeepState;
 
 use now::{Format, Now};

@@ -203,6 +203,8 @@ pub enum Mutant {
     WaitMissesEnd,
     /// A client that reads topics by a pattern also gets the hidden records that store the results and errors of jobs.
     NotesMatchPatterns,
+    /// A read marker is written without the condition that no other write came first.
+    MarkerUnconditional,
     /// If the node that delivered an isolated job fails, the job counts towards `max_running` for ever.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.

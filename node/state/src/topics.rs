@@ -12,12 +12,12 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::put_bytes, job_op::NOTES_TOPIC, pattern::Pattern, settings::TopicPolicy, status::STATUS_TOPICS,
-    topic_op::CONVERSATION_PREFIX,
+    codec::put_bytes, conversation::MARKERS_TOPIC, job_op::NOTES_TOPIC, pattern::Pattern,
+    settings::TopicPolicy, status::STATUS_TOPICS, topic_op::CONVERSATION_PREFIX,
 };
 
 use crate::{
-    Invariant, Table, Topic,
+    Invariant, People, Table, Topic,
     invariant::Checked,
     mutant,
     now::Now,
@@ -28,6 +28,11 @@ use crate::{
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+
+/// Returns whether a topic is one of Wiber's own, which no listing and no pattern shows.
+pub fn is_hidden(topic: &str) -> bool {
+    topic == NOTES_TOPIC || topic == MARKERS_TOPIC
+}
 
 /// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
 pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: Since) {
@@ -85,6 +90,7 @@ struct Summary {
     /// The most recently written topics. The set holds more than `/status` shows, so that enough remain when some are
     /// deleted.
     latest: BTreeSet<(Reverse<u64>, Arc<str>)>,
+    people: People,
 }
 
 /// All topics.
@@ -130,13 +136,31 @@ impl Facts {
                 .table()
                 .and_then(Table::oldest_result)
                 .map(|row| row.clock_ms),
-            written: (topic.exists() && is_visible).then_some(Reverse(topic.last_log_index)),
+            written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
         }
     }
 }
 
 impl Summary {
     fn update(&mut self, name: &Arc<str>, old: Facts, new: Facts) {
+        self.people.update(name, old.written, new.written);
+        self.update_sums(name, old, new);
+    }
+
+    fn of(topics: &BTreeMap<Arc<str>, Box<Topic>>) -> Self {
+        let existing = topics.iter().filter(|(_, topic)| topic.exists());
+        let mut summary = Self {
+            people: People::of(existing.map(|(name, topic)| (name, topic.last_log_index))),
+            ..Self::default()
+        };
+        for (name, topic) in topics {
+            summary.update_sums(name, Facts::default(), Facts::of(name, topic));
+        }
+        summary
+    }
+
+    /// Updates everything but `people`.
+    fn update_sums(&mut self, name: &Arc<str>, old: Facts, new: Facts) {
         const LATEST: usize = 4 * STATUS_TOPICS;
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
@@ -187,6 +211,16 @@ impl Topics {
         self.get(name).filter(|topic| topic.exists())
     }
 
+    pub fn people(&self) -> &People {
+        &self.summary.people
+    }
+
+    /// Returns the number of topics that a listing shows.
+    pub fn listed(&self) -> usize {
+        self.len() - usize::from(self.existing(MARKERS_TOPIC).is_some())
+    }
+
+    /// Returns the number of topics that count towards the cluster's limit. To `apply`, that of the read markers is one of them.
     pub fn len(&self) -> usize {
         self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }
@@ -212,11 +246,10 @@ impl Topics {
         &'a self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
-        self.with_hidden(start)
-            .filter(|(name, _)| ***name != *NOTES_TOPIC)
+        self.with_hidden(start).filter(|(name, _)| !is_hidden(name))
     }
 
-    /// Like [`Self::starting_at`], but includes the hidden topic that stores the notes of jobs.
+    /// Like [`Self::starting_at`], but includes the hidden topics.
     pub(crate) fn with_hidden<'a>(
         &'a self,
         start: Bound<&str>,
@@ -523,30 +556,37 @@ impl Topics {
     }
 
     pub(super) fn check(&self) -> Checked {
-        let mut rebuilt = Summary::default();
+        let rebuilt = Summary::of(&self.by_name);
         for (name, topic) in &self.by_name {
             topic.check(name)?;
-            rebuilt.update(name, Facts::default(), Facts::of(name, topic));
         }
         // Do not compare `latest`. That set is bounded, so its contents depend on which topics were evicted earlier,
         // and a rebuilt set can differ.
-        let [own, other] = [&self.summary, &rebuilt]
-            .map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.results, &of.deleted));
+        let [own, other] = [&self.summary, &rebuilt].map(|of| {
+            (
+                of.totals,
+                &of.due,
+                &of.aged,
+                &of.done,
+                &of.results,
+                &of.deleted,
+                &of.people,
+            )
+        });
         Invariant::Totals.require(own == other, &[])
     }
 }
 
 impl FromIterator<(Arc<str>, Topic)> for Topics {
     fn from_iter<I: IntoIterator<Item = (Arc<str>, Topic)>>(read: I) -> Self {
-        let mut summary = Summary::default();
         let topics = read.into_iter().map(|(name, mut topic)| {
             topic.mark_saved();
-            summary.update(&name, Facts::default(), Facts::of(&name, &topic));
             (name, Box::new(topic))
         });
+        let by_name = topics.collect();
         Self {
-            by_name: topics.collect(),
-            summary,
+            summary: Summary::of(&by_name),
+            by_name,
             ..Self::default()
         }
     }

@@ -3,6 +3,7 @@
 #[cfg(target_os = "linux")]
 mod channels;
 mod commands;
+mod conversations;
 mod follows;
 mod gaps;
 mod groups;

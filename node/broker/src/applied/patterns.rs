@@ -13,6 +13,9 @@ const MAX_PARTS: usize = 16;
 /// The names that a pattern is matched against.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
+    /// The conversations of a person. Keep this variant first: the first item of `Patterns::roots` then tells whether any
+    /// reader watches conversations.
+    Person(Arc<str>),
     Topics,
     /// The subjects of a stream.
     Subjects(Arc<str>),

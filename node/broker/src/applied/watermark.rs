@@ -6,7 +6,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use wiber_protocol::{jobs::QUEUE_GROUP, record::Record, rpc::PublishOutcome, stream_op::StreamOp};
+use wiber_protocol::{
+    conversation::{MARKERS_TOPIC, people_of},
+    jobs::QUEUE_GROUP,
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::StreamOp,
+};
 use wiber_state::{Command, Key, State};
 
 use super::{
@@ -115,6 +121,32 @@ impl Watermarks {
                 {
                     keys.touch(key, *offset);
                 }
+            }
+        }
+    }
+
+    /// Notifies the watchers of the people whose conversations or read markers an entry may have changed.
+    pub(crate) fn touch_people(
+        &self,
+        log_index: u64,
+        records: &[Record],
+        trimmed: &mut dyn Iterator<Item = &Arc<str>>,
+    ) {
+        let roots = &self.patterns.lock().roots;
+        if !matches!(roots.first_key_value(), Some((Scope::Person(_), _))) {
+            return;
+        }
+        let written = records.iter().map(|record| match &record.extras().key {
+            Some(key) if *record.topic == *MARKERS_TOPIC => key.split_once(' ').unwrap_or_default().1,
+            _ => &record.topic,
+        });
+        for person in written
+            .chain(trimmed.map(|topic| &**topic))
+            .filter_map(people_of)
+            .flatten()
+        {
+            if let Some(watchers) = roots.get(&Scope::Person(person.into())) {
+                watchers.touch_all(log_index);
             }
         }
     }

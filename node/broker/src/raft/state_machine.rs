@@ -12,8 +12,8 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
-    entry::Entry, event::EventKind, ids, job_op::NOTES_TOPIC, membership::Membership, record::Batch,
-    rpc::PublishOutcome, upkeep::Upkeep,
+    entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
+    upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,
@@ -67,7 +67,7 @@ pub(crate) struct StateMachine {
 fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, Amount> {
     let mut amounts: BTreeMap<&Arc<str>, Amount> = BTreeMap::new();
     for (record, outcome) in batch.records.iter().zip(&applied.outcomes) {
-        if matches!(outcome, PublishOutcome::Published { .. }) && *record.topic != *NOTES_TOPIC {
+        if matches!(outcome, PublishOutcome::Published { .. }) && !wiber_state::is_hidden(&record.topic) {
             let amount = amounts.entry(&record.topic).or_default();
             amount.records += 1;
             amount.bytes += record.body.len() as u64;
@@ -154,6 +154,8 @@ impl StateMachine {
             // to a pattern.
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
+            self.watermarks
+                .touch_people(at.index, &batch.records, &mut applied.trimmed.iter());
             self.watermarks.touch_keys(&batch.records, &applied.outcomes);
         }
         if matches!(change, Change::Upkeep(Upkeep::Erase)) {

@@ -85,10 +85,11 @@ pub struct Reading<'a> {
 
 impl Session {
     /// Begins a read. `write` formats each record as a line. The read stops before the lines exceed `read.max_bytes`,
-    /// but it always includes the first record.
+    /// but it always includes the first record. Only offsets below `before` are read.
     pub async fn read<'a>(
         &self,
         read: &'a ReadCommand<'_>,
+        before: u64,
         write: WriteRecord,
         account: Arc<Account>,
     ) -> Result<Reading<'a>, ReadError> {
@@ -104,6 +105,7 @@ impl Session {
         let mut query = Query {
             limit: read.limit,
             filter,
+            end: before,
             ..Query::new(topic, Start::AtLeast(1))
         };
         let mut newest = None;
@@ -171,18 +173,27 @@ impl Session {
         consistency: Consistency,
     ) -> Result<Arc<Replica>, AccessError> {
         self.rights.check_read(topic)?;
-        let replica = match consistency {
+        let replica = self.replica_with(consistency, |written| written == topic).await?;
+        self.check_keys(topic, key)?;
+        Ok(replica)
+    }
+
+    /// Returns the replica once it is current enough to read the topics that `is_read` selects.
+    pub(super) async fn replica_with(
+        &self,
+        consistency: Consistency,
+        is_read: impl Fn(&str) -> bool,
+    ) -> Result<Arc<Replica>, AccessError> {
+        Ok(match consistency {
             Consistency::Strong => self.strong_replica().await?,
             Consistency::Local => {
                 let replica = self.local_replica().await?;
                 replica.await_caught_up().await;
                 let own = &self.memory.own_writes;
-                own.await_messages(&replica, |written| written == topic).await;
+                own.await_messages(&replica, is_read).await;
                 replica
             }
-        };
-        self.check_keys(topic, key)?;
-        Ok(replica)
+        })
     }
 }
 

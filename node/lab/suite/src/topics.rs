@@ -10,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 use serde::Deserialize;
 use wiber_cli::bench::Load;
+use wiber_protocol::line::ConversationReply;
 
 use super::{Bench, Figure, Row, conn::Conn, figures::count, speed::load, wait_for};
 
@@ -61,6 +62,30 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     }
     let figure = Figure::new(row, "listed", listed as f64, "topics").at_least(topics as f64);
     bench.promise(figure.noting(format!("{:.1} s", began.elapsed().as_secs_f64())));
+    first_pages(bench)
+}
+
+/// Times the first pages of a person who is in a tenth of a million conversations, with both read markers in each.
+fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let (mut conn, mut line, mut times_ms) = (leader(bench)?, Vec::new(), Vec::new());
+    for round in 0..=21 {
+        let began = Instant::now();
+        conn.send("CONVERSATIONS user0\n")?;
+        conn.line(&mut line)?;
+        times_ms.push(began.elapsed().as_secs_f64() * 1e3);
+        let Some(ConversationReply::Page(page)) = ConversationReply::parse(str::from_utf8(&line)?) else {
+            anyhow::bail!("`{}` to CONVERSATIONS", String::from_utf8_lossy(&line));
+        };
+        for each in page.conversations.iter().filter(|_| round == 0) {
+            for person in ["user0", &each.with] {
+                send_all(&mut conn, 1, |_| format!("MARK {} {person} 1\n", each.topic))?;
+            }
+        }
+    }
+    let note = format!("{:.1} ms the first time", times_ms.remove(0));
+    times_ms.sort_by(f64::total_cmp);
+    let figure = Figure::new(Row::Topics, "a person's first page", times_ms[10], "ms");
+    bench.note(figure.at_most(10.0).noting(note));
     Ok(())
 }
 

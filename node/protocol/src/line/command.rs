@@ -4,6 +4,7 @@
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
 mod connection;
+mod conversation;
 mod headers;
 mod keys;
 mod listing;
@@ -23,6 +24,7 @@ use std::fmt;
 
 pub use self::{
     connection::ConnectionCommand,
+    conversation::{ConversationCommand, ConversationQuery, ConversationReply},
     headers::{check_headers, decode_header},
     keys::{KeySubscribeCommand, Keys},
     options::PublishOptions,

@@ -5,9 +5,9 @@ use wiber_broker::{AccessError, Key, Message, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, ConnectionCommand, JobRequest, JobWrite, JobsCommand, KeySubscribeCommand,
-        Line, LineError, LineSplitter, PublishError, ReceiptCommand, ScheduleCommand, StopCommand,
-        TopicCommand, WorkCommand, WorkReply, WorkRequest, looks_like_http,
+        Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
+        KeySubscribeCommand, Line, LineError, LineSplitter, PublishError, ReadCommand, ReceiptCommand,
+        ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkReply, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -82,8 +82,19 @@ impl Reader<'_> {
             {
                 more(Box::pin(self.ask_connection(parsed, text.len())).await)
             }
+            Err(CommandError::Line(LineError::Unknown))
+                if let Some(parsed) = ConversationCommand::parse(&text) =>
+            {
+                more(Box::pin(self.ask_conversation(parsed)).await)
+            }
+            Err(CommandError::Line(_)) if let Some(Err(error)) = ReadCommand::parse_before(&text) => {
+                more(self.step(Step::Line(error_line(error))).await)
+            }
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_stop(&text)).await),
-            Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
+            Err(CommandError::Line(_))
+                if KeySubscribeCommand::parse(&text).is_some()
+                    || ReadCommand::parse_before(&text).is_some() =>
+            {
                 let taken = Box::pin(self.ask(&text)).await;
                 self.note_turn(Some(Turn::Any));
                 more(taken)
@@ -204,6 +215,14 @@ impl Reader<'_> {
             self.await_answers().await?;
         }
         self.step(Step::Jobs(command)).await?;
+        self.note_turn(Some(Turn::Any));
+        Some(())
+    }
+
+    async fn ask_conversation(&mut self, parsed: Result<ConversationCommand, LineError>) -> Option<()> {
+        let step = parsed.map(|command| Step::Conversation(command.into()));
+        self.step(step.unwrap_or_else(|error| Step::Line(error_line(error))))
+            .await?;
         self.note_turn(Some(Turn::Any));
         Some(())
     }

@@ -71,7 +71,7 @@ impl State {
         let (entries, next) = match growing.recent.rows_from(first) {
             _ if from >= end => (Vec::new(), None),
             Some(rows) => {
-                let rows = rows.filter(|row| pattern.matches(&row.topic));
+                let rows = rows.filter(|row| pattern.matches(&row.topic) && !crate::is_hidden(&row.topic));
                 gather(
                     rows.map(|row| (row.log_index, row.topic.clone(), row.base_offset)),
                     limit,

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use wiber_protocol::{entry::Entry, job_op::NOTES_TOPIC, pattern::Pattern, upkeep::Copied};
+use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
 use wiber_state::{
     Age, Directory, Matched, Matching, State,
     mutant::{self, Mutant},
@@ -66,7 +66,8 @@ impl Replica {
             if let Some(mut found) = self.search(pattern, place.next_index, limit).await? {
                 found.records.retain(|committed| {
                     let topic = &*committed.record.topic;
-                    let is_visible = topic != NOTES_TOPIC || mutant::is_broken(Mutant::NotesMatchPatterns);
+                    let is_visible =
+                        !wiber_state::is_hidden(topic) || mutant::is_broken(Mutant::NotesMatchPatterns);
                     committed.lamport > place.lamport && pattern.matches(topic) && is_visible
                 });
                 let state = self.state.read();

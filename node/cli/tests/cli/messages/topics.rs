@@ -140,3 +140,28 @@ fn several_pages_of_topics_are_one_list() {
     assert_eq!(list["topic_count"], 3000);
     assert_eq!(list["topics"][2999]["topic"], "t.2.999");
 }
+
+#[test]
+fn direct_messages_are_sent_listed_and_read_also_without_room_for_markers() {
+    for (limits, unread) in [("", [0, 1, 0]), ("limits: { max_topics: 1 }\n", [1, 1, 1])] {
+        let cluster = Cluster::start_with(1, limits);
+        let unread_of = |person| {
+            let list: Value = serde_json::from_str(&cluster.ok(&format!("dm list {person} --json"))).unwrap();
+            list["conversations"][0]["unread"].clone()
+        };
+        for state in ["published", "duplicate"] {
+            assert_eq!(
+                cluster.ok("dm send bob a:> hi --id m"),
+                format!("{state} in dm:a%3A%3E:bob at offset 1\n")
+            );
+        }
+        assert!(cluster.ok("dm read a:> bob --peek").ends_with(" bob: hi\n"));
+        assert_eq!([unread_of("bob"), unread_of("a:>")], unread[..2]);
+        cluster.refuses(
+            "dm read a:> bob",
+            unread[2],
+            if limits.is_empty() { "" } else { "max_topics" },
+        );
+        assert_eq!(unread_of("a:>"), unread[2]);
+    }
+}

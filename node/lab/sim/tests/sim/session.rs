@@ -43,3 +43,29 @@ fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_fir
     });
     assert_eq!(outcome.failure, None);
 }
+
+#[test]
+fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
+    let outcome = healthy(1, 1, async |cluster| {
+        let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
+        for other in ["a", "b", "c", "d", "e"] {
+            wire.send(&format!("PUB dm:{other}:zoe hi"))
+                .await
+                .expect("a connection");
+            wire.line(TIMEOUT).await.expect("an answer");
+        }
+        let entry = json!({ "name": "app", "password_hash": "", "subscribe": ["dm:b:zoe"], "monitor": true });
+        let user = User::new(&serde_json::from_value(entry).expect("a user")).expect("valid patterns");
+        let session = cluster
+            .network
+            .session(0, Rights::Of(Arc::new(user)))
+            .expect("a running node");
+        let mut query = wiber_protocol::line::ConversationQuery::new("zoe");
+        query.limit = 1;
+        let page = session.conversations(&query).await.expect("a list");
+        assert_eq!((&*page.conversations[0].with, page.next_after), ("b", None));
+        assert_eq!(session.mark_read("dm:b:zoe", "zoe", 1).await.ok(), Some(1));
+        assert!(session.mark_read("dm:a:zoe", "zoe", 1).await.is_err());
+    });
+    assert_eq!(outcome.failure, None);
+}

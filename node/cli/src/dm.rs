@@ -1,0 +1,197 @@
+//! `wiber dm`: direct messages between two people.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use wiber_client::{Client, Conversation, ConversationQuery, DirectMessage, Read, ReadFrom};
+use wiber_protocol::conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of};
+
+use crate::{
+    exit::usage,
+    exit_codes,
+    format::{print_json, without_controls, zoned_time},
+    grid::{Cell, Column},
+    listing::Listing,
+    nodes::NodesOptions,
+    output, runtime, topic,
+};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = exit_codes!("if the command succeeded", "if it failed or its result is unknown"))]
+pub(crate) struct DmOptions {
+    #[command(subcommand)]
+    action: Action,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Send a message from one person to another
+    Send {
+        #[command(flatten)]
+        pair: Pair,
+        /// The message
+        text: String,
+        /// Store the message once, however often it is sent with this id within ten minutes
+        #[arg(long, value_parser = topic::id)]
+        id: Option<String>,
+    },
+    /// List a person's conversations, newest first, with their unread counts
+    List {
+        /// Whose conversations to list
+        #[arg(value_parser = person)]
+        person: String,
+    },
+    /// Print the newest messages of a conversation, and mark it as read up to them
+    Read {
+        #[command(flatten)]
+        pair: Pair,
+        /// How many messages to print
+        #[arg(long, short = 'n', default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+        last: u64,
+        /// Print only messages below this offset
+        #[arg(long, value_name = "OFFSET")]
+        before: Option<u64>,
+        /// Do not move the read marker
+        #[arg(long)]
+        peek: bool,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+struct Pair {
+    /// Who sends or reads
+    #[arg(value_parser = person)]
+    person: String,
+    /// The other person
+    #[arg(value_parser = person)]
+    other: String,
+}
+
+fn person(name: &str) -> Result<String, String> {
+    check_person(name).map_err(topic::in_words)?;
+    Ok(name.to_owned())
+}
+
+const CONVERSATIONS: Listing<Conversation> = Listing {
+    noun: "conversation",
+    columns: &[
+        Column::text("with"),
+        Column::number("unread"),
+        Column::text("topic"),
+        Column::text("last message"),
+    ],
+    row: |conversation| {
+        let last = conversation
+            .last
+            .as_ref()
+            .map(|last| said(last.sender.as_deref(), last.text.as_deref()));
+        vec![
+            Cell::words(&conversation.with),
+            Cell::new(conversation.unread.to_string()),
+            Cell::words(&conversation.topic),
+            Cell::known(last, |line| line),
+        ]
+    },
+};
+
+/// Returns a message as one line that cannot control the terminal.
+fn said(sender: Option<&str>, text: Option<&str>) -> String {
+    let sender = sender.map(|name| format!("{name}: ")).unwrap_or_default();
+    without_controls(&(sender + text.unwrap_or("(binary)")), '⏎')
+}
+
+pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
+    let (nodes, json) = (options.nodes.resolve()?, options.json);
+    let wrong = |error| usage(topic::in_words(error));
+    runtime::block_on(async {
+        let client = topic::client(topic::leader_first(nodes).await);
+        match &options.action {
+            Action::Send { pair, text, id } => {
+                let message = DirectMessage::new(&pair.person, &pair.other, text).map_err(wrong)?;
+                send(
+                    &client,
+                    message,
+                    &id.clone().unwrap_or_else(|| client.make_id()),
+                    json,
+                )
+                .await
+            }
+            Action::List { person } => list(&client, person, json).await,
+            Action::Read {
+                pair,
+                last,
+                before,
+                peek,
+            } => {
+                let topic = topic_of(&pair.person, &pair.other).map_err(wrong)?;
+                let read = before
+                    .iter()
+                    .copied()
+                    .fold(Read::new(&topic, ReadFrom::Last).limit(*last), Read::before);
+                if let Some(offset) = print(&client, &read, json).await?.filter(|_| !peek) {
+                    client.mark_read(&topic, &pair.person, offset).await?;
+                }
+                Ok(())
+            }
+        }
+    })
+}
+
+async fn send(client: &Client, message: DirectMessage, id: &str, json: bool) -> anyhow::Result<()> {
+    let message = message.id(id);
+    let sent = client.send_direct(&message).await.map_err(|error| match error {
+        wiber_client::PublishError::Unknown(_) => anyhow::anyhow!("{error}; send it again with --id {id}"),
+        error => error.into(),
+    })?;
+    let (topic, offset) = (message.topic(), sent.offset.unwrap_or_default());
+    let state = if sent.duplicate { "duplicate" } else { "published" };
+    if json {
+        return print_json(&json!({"state": state, "topic": topic, "id": id, "offset": offset}));
+    }
+    output::print(&format!("{state} in {topic} at offset {offset}\n")).map(drop)
+}
+
+async fn list(client: &Client, person: &str, json: bool) -> anyhow::Result<()> {
+    let (mut query, mut has_ended) = (ConversationQuery::new(person), false);
+    query.limit = MAX_CONVERSATIONS;
+    let next = async || {
+        if has_ended {
+            return Ok(None);
+        }
+        let page = client.conversations(&query).await?;
+        (has_ended, query.after) = (page.next_after.is_none(), page.next_after);
+        Ok(Some(page.conversations))
+    };
+    CONVERSATIONS.print_pages(next, json).await
+}
+
+/// Prints messages, and returns the offset of the last printed one.
+async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Option<u64>> {
+    let mut printed = None;
+    for record in client.read_page(read).await?.records {
+        let header = record.headers.get(HEADER_SENDER).map(String::as_str);
+        let (sender, text) = split_sender(&record.text, &record.topic, header);
+        let (offset, at_ms, text) = (
+            record.offset,
+            record.corrected_us / 1_000,
+            record.data.is_none().then_some(text),
+        );
+        if json {
+            print_json(
+                &json!({"offset": offset, "id": record.id, "sender": sender, "text": text, "at_ms": at_ms}),
+            )?;
+        } else if !output::print(&format!(
+            "{offset} {} {}\n",
+            zoned_time(at_ms),
+            said(sender, text)
+        ))? {
+            break;
+        }
+        printed = Some(offset);
+    }
+    Ok(printed)
+}

@@ -1,0 +1,232 @@
+//! Direct messages between two people, the list of a person's conversations, and read markers.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use wiber_protocol::{
+    conversation::{ConversationPage, HEADER_SENDER, topic_of},
+    line::{ConversationCommand, ConversationQuery, ConversationReply, LineError, Reply},
+};
+
+use crate::{
+    Client, Publish, PublishError, Published, ReadError, Refusal,
+    backoff::Backoff,
+    connection_error::ConnectionError,
+    dialer::Use,
+    link::Answer,
+    read::Judged,
+    reasons::{Reason, Reasons},
+    refusal::is_from_old_node,
+    wire::Wire,
+};
+
+/// How long a send waits for its sender's read marker.
+const MARK_PATIENCE: Duration = Duration::from_secs(1);
+
+/// A message from one person to another, for [`Client::send_direct`].
+#[derive(Clone, Debug)]
+pub struct DirectMessage {
+    from: String,
+    topic: String,
+    publish: Publish,
+}
+
+impl DirectMessage {
+    /// Makes a message. It is stored as `<from>: <text>` with the header `sender`, so that a reader without headers sees the
+    /// sender, too. Fails if a name is empty or too long, or if the text is only white space.
+    pub fn new(from: &str, to: &str, text: &str) -> Result<Self, LineError> {
+        let topic = topic_of(from, to)?;
+        if text.trim().is_empty() {
+            return Err(LineError::Usage("the message is empty"));
+        }
+        let publish = Publish::new(&topic, format!("{from}: {text}")).header(HEADER_SENDER, from);
+        Ok(Self {
+            from: from.to_owned(),
+            topic,
+            publish,
+        })
+    }
+
+    /// Returns the topic of the conversation.
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// See [`Publish::id`].
+    #[must_use]
+    pub fn id(mut self, id: &str) -> Self {
+        self.publish = self.publish.id(id);
+        self
+    }
+
+    /// See [`Publish::deadline`].
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.publish = self.publish.deadline(deadline);
+        self
+    }
+}
+
+impl Client {
+    /// Stores a message, and moves its sender's read marker to it. A marker that fails is logged, and does not fail the send.
+    pub async fn send_direct(&self, message: &DirectMessage) -> Result<Published, PublishError> {
+        let DirectMessage { from, topic, publish } = message;
+        let published = self.send(publish).await?;
+        if let Some(offset) = published.offset
+            && let Err(error) = Box::pin(self.mark_within(MARK_PATIENCE, topic, from, offset)).await
+        {
+            tracing::debug!("a message in {topic} is stored, but counts as unread for its sender: {error}");
+        }
+        Ok(published)
+    }
+
+    /// Notes that `person` has read the conversation `topic` up to `offset`, and returns where the marker stands. It never
+    /// moves back, nor past the end, so `u64::MAX` marks everything and a call can be repeated.
+    pub async fn mark_read(&self, topic: &str, person: &str, offset: u64) -> Result<u64, ReadError> {
+        Box::pin(self.mark_within(self.inner.options.read_timeout, topic, person, offset)).await
+    }
+
+    async fn mark_within(
+        &self,
+        longest: Duration,
+        topic: &str,
+        person: &str,
+        offset: u64,
+    ) -> Result<u64, ReadError> {
+        let (inner, topic, person) = (&self.inner, topic.to_owned(), person.to_owned());
+        let line = ConversationCommand::Mark {
+            topic,
+            person,
+            offset,
+        }
+        .line()?;
+        let (mut node, mut backoff, mut reasons) = (inner.preferred(), inner.backoff(), Reasons::default());
+        let attempts = async {
+            let _turn = inner.mark_turns.acquire().await;
+            loop {
+                match self.ask_alone(node, &line).await? {
+                    Ok((ConversationReply::Marked(offset), _)) => return Ok(offset),
+                    Ok(_) => reasons.note(node, Reason::said("a list in place of a marker")),
+                    Err(reason) => reasons.note(node, reason),
+                }
+                if let Some(denial) = reasons.denial(inner.nodes.count()) {
+                    return Err(ReadError::Rejected(denial));
+                }
+                node = inner.after(node);
+                sleep(backoff.next()).await;
+            }
+        };
+        let marked = timeout_at(Instant::now() + longest, attempts).await;
+        marked.unwrap_or_else(|_| {
+            Err(ReadError::Unavailable(format!(
+                "the read marker was not confirmed in time; {}",
+                inner.in_words(&reasons)
+            )))
+        })
+    }
+
+    /// Returns one page of a person's conversations, newest first, with their last messages and unread counts.
+    pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
+        let line = ConversationCommand::List(query.clone()).line()?.into();
+        let judge = |Answer { reply, .. }| Ok(judge(&reply)?.and_then(page_of));
+        self.inner.ask_in_turn(&line, query.consistency, judge).await
+    }
+
+    /// Follows one page of a person's conversations.
+    pub fn watch_conversations(&self, query: &ConversationQuery) -> Result<ConversationWatch, LineError> {
+        Ok(ConversationWatch {
+            line: ConversationCommand::Watch(query.clone()).line()?,
+            readable: topic_of(&query.person, "-")?,
+            client: self.clone(),
+            node: self.inner.preferred(),
+            wire: None,
+            backoff: self.inner.backoff(),
+        })
+    }
+
+    /// Sends `line` on a connection of its own, where its wait delays no other command.
+    async fn ask_alone(&self, node: usize, line: &[u8]) -> Judged<(ConversationReply, Wire)> {
+        let asking = async {
+            let mut wire = Wire::connect(&self.inner, &self.inner.nodes.get(node), Use::Reads).await?;
+            wire.queue_line(line);
+            Ok::<_, ConnectionError>((wire.next().await?, wire))
+        };
+        Ok(match timeout(self.inner.options.attempt_timeout, asking).await {
+            Ok(Ok((line, wire))) => judge(&String::from_utf8_lossy(&line))?.map(|reply| (reply, wire)),
+            Ok(Err(error @ ConnectionError::Denied(_))) => Err(Reason::Said(error.to_string())),
+            Ok(Err(error)) => Err(Reason::Unreached(error.to_string())),
+            Err(_) => Err(Reason::no_answer_in_time()),
+        })
+    }
+}
+
+/// A page of conversations that is kept current; made by [`Client::watch_conversations`].
+pub struct ConversationWatch {
+    client: Client,
+    line: Vec<u8>,
+    /// The topic with which a silent node is asked whether it is current.
+    readable: String,
+    node: usize,
+    wire: Option<Wire>,
+    backoff: Backoff,
+}
+
+impl ConversationWatch {
+    /// Returns the page at once, and then whenever it changes or comes from another node. [`ReadError::Unavailable`] means
+    /// that no node has answered; the next call tries again.
+    pub async fn next(&mut self) -> Result<ConversationPage, ReadError> {
+        let (inner, mut reasons) = (&self.client.inner, Reasons::default());
+        for _ in 0..=inner.nodes.count() {
+            let reply = match &mut self.wire {
+                Some(wire) => tokio::select! {
+                    biased;
+                    line = wire.next() => match line {
+                        Ok(line) => judge(&String::from_utf8_lossy(&line))?,
+                        Err(error) => Err(Reason::Said(error.to_string())),
+                    },
+                    (reason, _) = inner.await_newer_node(self.node, &self.readable, None, true) => Err(reason),
+                },
+                None => Box::pin(self.client.ask_alone(self.node, &self.line))
+                    .await?
+                    .map(|(reply, wire)| {
+                        self.wire = Some(wire);
+                        reply
+                    }),
+            };
+            match reply.and_then(page_of) {
+                Ok(page) => {
+                    if let Some(first) = page.conversations.first() {
+                        self.readable.clone_from(&first.topic);
+                    }
+                    self.backoff = inner.backoff();
+                    return Ok(page);
+                }
+                Err(reason) => reasons.note(self.node, reason),
+            }
+            (self.wire, self.node) = (None, inner.after(self.node));
+            sleep(self.backoff.next()).await;
+        }
+        Err(ReadError::Unavailable(inner.in_words(&reasons)))
+    }
+}
+
+fn page_of(reply: ConversationReply) -> Result<ConversationPage, Reason> {
+    match reply {
+        ConversationReply::Page(page) | ConversationReply::Changed(page) => Ok(page),
+        ConversationReply::Marked(_) => Err(Reason::said("a marker in place of a list")),
+    }
+}
+
+fn judge(line: &str) -> Judged<ConversationReply> {
+    match (ConversationReply::parse(line), Reply::parse(line)) {
+        (Some(reply), _) => Ok(Ok(reply)),
+        _ if is_from_old_node(line) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
+        _ if let Some(reason) = line.strip_prefix("ERR not_marked ") => {
+            Err(ReadError::Unavailable(reason.to_owned()))
+        }
+        (_, Some(Reply::Refused { text })) if !text.starts_with("cannot_read") => {
+            Err(ReadError::Rejected(line.to_owned()))
+        }
+        _ => Ok(Err(Reason::said(line))),
+    }
+}

@@ -1,0 +1,96 @@
+//! One person's devices mark a conversation as read through all nodes at once, while nodes are cut off in turn.
+//!
+//! The oracle knows two numbers. No answer may be below a marker that was confirmed before its request, or above all requests.
+
+use std::{cell::Cell, time::Duration};
+
+use tokio::time::sleep;
+use wiber_protocol::line::ConversationReply;
+use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
+use wiber_state::mutant::{Mutant, break_promise};
+
+const MESSAGES: u64 = 300;
+
+#[derive(Default)]
+struct Oracle {
+    asked: Cell<u64>,
+    confirmed: Cell<u64>,
+}
+
+async fn ask(cluster: &Cluster, node: usize, command: &str) -> Option<String> {
+    let mut wire = Wire::connect(cluster, node)?;
+    wire.send(command).await?;
+    wire.line(Duration::from_secs(7)).await
+}
+
+async fn device(cluster: &Cluster, node: usize, oracle: &Oracle) {
+    while oracle.confirmed.get() < MESSAGES {
+        oracle.asked.update(|asked| asked + 1);
+        for command in [
+            &format!("MARK dm:ada:bob bob {}", oracle.asked.get()),
+            "CONVERSATIONS bob",
+        ] {
+            let floor = oracle.confirmed.get();
+            let read = match ask(cluster, node, command)
+                .await
+                .as_deref()
+                .and_then(ConversationReply::parse)
+            {
+                Some(ConversationReply::Marked(read)) => read,
+                Some(ConversationReply::Page(page)) => MESSAGES - page.conversations[0].unread,
+                _ => {
+                    sleep(Duration::from_millis(300)).await;
+                    continue;
+                }
+            };
+            if !(floor..=oracle.asked.get().min(MESSAGES)).contains(&read) {
+                cluster
+                    .world
+                    .fail(format!("the marker moved from {floor} to {read}"));
+            }
+            oracle.confirmed.update(|confirmed| confirmed.max(read));
+        }
+    }
+}
+
+fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
+    let outcome = healthy(seed, 3, async |cluster| {
+        break_promise(mutant);
+        for _ in 0..MESSAGES {
+            assert!(
+                ask(cluster, 0, "PUB dm:ada:bob ada: hi")
+                    .await
+                    .is_some_and(|line| line.starts_with("OK "))
+            );
+        }
+        let oracle = Oracle::default();
+        let cuts = async {
+            for (node, from) in [(0, 100), (1, 150), (2, 200)] {
+                while oracle.confirmed.get() < from {
+                    sleep(Duration::from_millis(1)).await;
+                }
+                cluster.network.unblock_all();
+                for other in [(node + 1) % 3, (node + 2) % 3] {
+                    cluster.network.block(node, other);
+                    cluster.network.block(other, node);
+                }
+            }
+        };
+        let [a, b, c, d] = [0, 1, 2, 0].map(|node| Box::pin(device(cluster, node, &oracle)));
+        tokio::join!(cuts, a, b, c, d);
+    });
+    outcome.failure
+}
+
+#[test]
+fn a_marker_moves_only_forward() {
+    for seed in 0..4 {
+        assert_eq!(failure(seed, None), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_marker_without_its_condition_is_detected() {
+    let found = (0..4).find_map(|seed| failure(seed, Some(Mutant::MarkerUnconditional)));
+    assert!(found.is_some_and(|text| text.contains("the marker moved")));
+}

@@ -1,0 +1,237 @@
+//! `CONVERSATIONS`, `MARK` and `READ --before`, with which a messenger lists, marks and pages back.
+
+use super::{
+    Command, CommandError, LineError, ReadCommand, ReadSelect, ReadStart,
+    headers::push_encoded,
+    words::{
+        check, check_topic, decoded, next_word, no_words, number, once, push_option, take_number, take_topic,
+        take_word,
+    },
+};
+use crate::{
+    conversation::{ConversationPage, DEFAULT_CONVERSATIONS, check_person, side_of},
+    line::{Consistency, push_fmt},
+};
+
+const LIST: LineError = LineError::Usage(
+    "CONVERSATIONS <person> [--topic <topic> | --after <next_after>] [--limit <n>] [--local] [--watch]",
+);
+const MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>");
+const BEFORE: LineError = LineError::Usage("--before <offset> goes with --last, and not with keys");
+const STRANGER: LineError = LineError::Usage("the topic is no conversation dm:<a>:<b> of this person");
+const BAD_AFTER: LineError = LineError::Usage("after takes the next_after of the previous page");
+
+/// A request for one page of a person's conversations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConversationQuery {
+    pub person: String,
+    /// Lists only this conversation.
+    pub topic: Option<String>,
+    /// The [`ConversationPage::next_after`] of the previous page.
+    pub after: Option<String>,
+    pub limit: u64,
+    pub consistency: Consistency,
+}
+
+impl ConversationQuery {
+    /// Requests the first page, with a strong read.
+    pub fn new(person: impl Into<String>) -> Self {
+        Self {
+            person: person.into(),
+            topic: None,
+            after: None,
+            limit: DEFAULT_CONVERSATIONS,
+            consistency: Consistency::Strong,
+        }
+    }
+
+    /// Returns the log index and the topic that `after` names.
+    pub fn place(&self) -> Option<(u64, &str)> {
+        let (log_index, topic) = self.after.as_ref()?.split_once('-')?;
+        check_topic(topic).ok()?;
+        Some((log_index.parse().ok()?, topic))
+    }
+
+    fn check(&self) -> Result<(), LineError> {
+        check_person(&self.person)?;
+        check(self.after.is_none() || self.place().is_some(), BAD_AFTER)?;
+        check(
+            self.limit > 0 && (self.topic.is_none() || self.after.is_none()),
+            LIST,
+        )?;
+        self.topic
+            .iter()
+            .try_for_each(|topic| check_own(topic, &self.person))
+    }
+}
+
+fn check_own(topic: &str, person: &str) -> Result<(), LineError> {
+    check_topic(topic)?;
+    check(side_of(topic, person).is_some(), STRANGER)
+}
+
+/// A command about conversations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConversationCommand {
+    List(ConversationQuery),
+    /// Like `List`, and sends the page again whenever it changes.
+    Watch(ConversationQuery),
+    /// Notes that `person` has read `topic` up to `offset`.
+    Mark {
+        topic: String,
+        person: String,
+        offset: u64,
+    },
+}
+
+impl ConversationCommand {
+    /// Parses a line without its end. Returns `None` for another verb.
+    pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
+        match next_word(str::from_utf8(line).ok()?) {
+            ("CONVERSATIONS", rest) => Some(Self::parse_list(rest)),
+            ("MARK", rest) => Some(Self::parse_mark(rest)),
+            _ => None,
+        }
+    }
+
+    fn parse_list(rest: &str) -> Result<Self, LineError> {
+        let (person, mut rest) = take_word(rest, LIST)?;
+        let (mut query, mut limit, mut watches) = (ConversationQuery::new(decoded(person)?), None, false);
+        loop {
+            let (option, value);
+            (option, rest) = next_word(rest);
+            match option {
+                "" => break,
+                "--local" => query.consistency = Consistency::Local,
+                "--watch" => watches = true,
+                "--limit" => rest = take_number(rest, &mut limit, LIST)?,
+                "--topic" | "--after" => {
+                    (value, rest) = take_word(rest, LIST)?;
+                    let slot = if option == "--topic" {
+                        &mut query.topic
+                    } else {
+                        &mut query.after
+                    };
+                    once(slot, value.to_owned(), LIST)?;
+                }
+                _ => return Err(LIST),
+            }
+        }
+        query.limit = limit.unwrap_or(query.limit);
+        query.check()?;
+        Ok(if watches {
+            Self::Watch(query)
+        } else {
+            Self::List(query)
+        })
+    }
+
+    fn parse_mark(rest: &str) -> Result<Self, LineError> {
+        let (topic, rest) = take_topic(rest, MARK)?;
+        let (person, rest) = take_word(rest, MARK)?;
+        let (offset, rest) = take_word(rest, MARK)?;
+        no_words(rest, MARK)?;
+        let (topic, person, offset) = (topic.to_owned(), decoded(person)?, number(offset)?);
+        check_own(&topic, &person)?;
+        Ok(Self::Mark {
+            topic,
+            person,
+            offset,
+        })
+    }
+
+    /// Returns the line, with its line end.
+    pub fn line(&self) -> Result<Vec<u8>, LineError> {
+        let mut line = Vec::new();
+        let out = &mut line;
+        match self {
+            Self::List(query) | Self::Watch(query) => {
+                query.check()?;
+                out.extend_from_slice(b"CONVERSATIONS ");
+                push_encoded(out, &query.person);
+                push_option(out, "limit", query.limit);
+                for (name, value) in [("topic", &query.topic), ("after", &query.after)] {
+                    if let Some(value) = value {
+                        push_option(out, name, value);
+                    }
+                }
+                if query.consistency == Consistency::Local {
+                    out.extend_from_slice(b" --local");
+                }
+                if matches!(self, Self::Watch(_)) {
+                    out.extend_from_slice(b" --watch");
+                }
+            }
+            Self::Mark {
+                topic,
+                person,
+                offset,
+            } => {
+                check_own(topic, person)?;
+                push_fmt(out, format_args!("MARK {topic} "));
+                push_encoded(out, person);
+                push_fmt(out, format_args!(" {offset}"));
+            }
+        }
+        line.push(b'\n');
+        Ok(line)
+    }
+}
+
+/// A line that a [`ConversationCommand`] brings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConversationReply {
+    Page(ConversationPage),
+    /// A later page of a watch.
+    Changed(ConversationPage),
+    /// The offset at which the marker stands now.
+    Marked(u64),
+}
+
+impl ConversationReply {
+    /// Appends the line, with its line end.
+    ///
+    /// # Panics
+    /// Never: JSON can represent every page.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        let (start, page) = match self {
+            Self::Page(page) => ("OK conversations", page),
+            Self::Changed(page) => ("CONVERSATIONS", page),
+            Self::Marked(offset) => return push_fmt(out, format_args!("OK marked {offset}\n")),
+        };
+        let json = serde_json::to_string(page).expect("JSON can represent every page");
+        push_fmt(out, format_args!("{start} {json}\n"));
+    }
+
+    /// Returns `None` for any other line.
+    pub fn parse(line: &str) -> Option<Self> {
+        let page = |start| serde_json::from_str(line.strip_prefix(start)?).ok();
+        (page("OK conversations ").map(Self::Page))
+            .or_else(|| page("CONVERSATIONS ").map(Self::Changed))
+            .or_else(|| line.strip_prefix("OK marked ")?.parse().ok().map(Self::Marked))
+    }
+}
+
+impl<'a> ReadCommand<'a> {
+    /// Parses a `READ` that ends with `--before <offset>`, and returns that offset, too. Returns `None` for any other line.
+    pub fn parse_before(line: &'a [u8]) -> Option<Result<(Self, u64), LineError>> {
+        let line = str::from_utf8(line)
+            .ok()
+            .filter(|line| next_word(line).0 == "READ")?;
+        let (read, offset) = line.rsplit_once(" --before ")?;
+        let (offset, rest) = next_word(offset);
+        Some(match Command::parse(read.as_bytes()) {
+            _ if !rest.trim().is_empty() => Err(LineError::Usage("--before <offset> is the last option")),
+            Ok(Command::Read(
+                read @ Self {
+                    start: ReadStart::Last(_),
+                    select: ReadSelect::All,
+                    ..
+                },
+            )) => number(offset).map(|offset| (read, offset.max(1))),
+            Err(CommandError::Line(error)) => Err(error),
+            _ => Err(BEFORE),
+        })
+    }
+}

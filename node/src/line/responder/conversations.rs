@@ -1,0 +1,85 @@
+//! Answers `CONVERSATIONS` and `MARK`.
+
+use std::sync::Arc;
+
+use wiber_broker::{ConversationWatch, MarkError, platform::runtime};
+use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, Reply};
+
+use super::{Delivery, Disconnected, Responder, Subscribed};
+use crate::line::{
+    refusals,
+    subscription::{Form, Subscription},
+};
+
+/// The name of a connection's one watch among its subscriptions. No topic has it, because of the spaces.
+const WATCH: &str = "a person's conversations";
+
+impl Responder<'_> {
+    pub(super) async fn conversation(&mut self, command: ConversationCommand) -> Result<(), Disconnected> {
+        match command {
+            ConversationCommand::List(query) => match self.wait(self.session.conversations(&query)).await? {
+                Ok(page) => ConversationReply::Page(page).write(&mut self.out),
+                Err(error) => self.refuse_read(&error, WATCH),
+            },
+            ConversationCommand::Watch(query) => self.watch_conversations(query).await?,
+            ConversationCommand::Mark {
+                topic,
+                person,
+                offset,
+            } => match self.wait(self.session.mark_read(&topic, &person, offset)).await? {
+                Ok(offset) => ConversationReply::Marked(offset).write(&mut self.out),
+                Err(MarkError::Read(error)) => self.refuse_read(&error, &topic),
+                Err(MarkError::Unconfirmed) => Reply::TimeoutWaitingCommit.write(&mut self.out),
+                Err(MarkError::Refused(reason)) => {
+                    let text = &format!("not_marked {reason}");
+                    Reply::Refused { text }.write(&mut self.out);
+                }
+            },
+        }
+        Ok(())
+    }
+
+    async fn watch_conversations(&mut self, query: ConversationQuery) -> Result<(), Disconnected> {
+        match self.wait(self.session.watch_conversations(query)).await? {
+            Ok(watch) => {
+                ConversationReply::Page(watch.page.clone()).write(&mut self.out);
+                let key = (WATCH.to_owned(), Form::Record);
+                let subscription = self.next_subscription(key.clone());
+                let subscribed = Subscribed {
+                    number: subscription.number,
+                    task: runtime::spawn(send_changes(watch, subscription)).abort_handle(),
+                    membership: None,
+                };
+                self.subscriptions.insert(key, subscribed);
+            }
+            Err(error) => self.refuse_read(&error, WATCH),
+        }
+        Ok(())
+    }
+}
+
+/// Sends each changed page. If this node cannot list any more, the connection ends, so that the client tries another node.
+async fn send_changes(mut watch: ConversationWatch, subscription: Subscription) {
+    loop {
+        let page = match watch.changed().await {
+            Ok(()) => Some(refusals::written(|out| {
+                ConversationReply::Changed(watch.page.clone()).write(out);
+            })),
+            Err(error) => {
+                tracing::warn!("closed a connection that watches conversations: {error}");
+                None
+            }
+        };
+        let last = page.is_none();
+        let delivery = Delivery {
+            key: subscription.key.clone(),
+            number: subscription.number,
+            page: page.map(Arc::new),
+            on_send: None,
+            last,
+        };
+        if subscription.deliveries.send(delivery).await.is_none() || last {
+            return;
+        }
+    }
+}

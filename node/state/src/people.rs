@@ -1,0 +1,70 @@
+//! The index from a person to their conversations, newest first. Each node derives it from the topics and never saves it, so
+//! it is right whichever port stored a message.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hasher as _},
+    ops::Bound,
+    sync::Arc,
+};
+
+use wiber_protocol::conversation::people_of;
+
+/// The hash of a person's name, the last log entry that wrote to the topic, and the topic.
+type Entry = (u64, Reverse<u64>, Arc<str>);
+
+/// The conversations of all people.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct People(BTreeSet<Entry>);
+
+fn hash(person: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(person.as_bytes());
+    hasher.finish()
+}
+
+fn hashes(topic: &str) -> impl Iterator<Item = u64> {
+    people_of(topic).into_iter().flatten().map(|person| hash(&person))
+}
+
+impl People {
+    /// Builds the index of these topics and their last log entries at once, which is faster and denser than updates.
+    pub(crate) fn of<'a>(topics: impl Iterator<Item = (&'a Arc<str>, u64)>) -> Self {
+        let entries = topics
+            .flat_map(|(topic, at)| hashes(topic).map(move |person| (person, Reverse(at), topic.clone())));
+        Self(entries.collect())
+    }
+
+    /// Moves a topic from its `old` last log entry to the `new` one. `None` stands for a topic that does not exist.
+    pub(crate) fn update(&mut self, topic: &Arc<str>, old: Option<Reverse<u64>>, new: Option<Reverse<u64>>) {
+        if old == new {
+            return;
+        }
+        // Each log entry has its own copy of the name. Keeping the first copy shares it with the map of topics.
+        let mut name = topic.clone();
+        for person in hashes(topic) {
+            if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {
+                name = first;
+            }
+            self.0.extend(new.map(|new| (person, new, name.clone())));
+        }
+    }
+
+    /// Returns the last log entry and the topic of each conversation behind `after`. Another person's name can have the same
+    /// hash, so the caller checks the names.
+    pub fn candidates(
+        &self,
+        person: &str,
+        after: Option<(u64, Arc<str>)>,
+    ) -> impl Iterator<Item = (u64, &Arc<str>)> {
+        let (person, (log_index, topic)) = (hash(person), after.unwrap_or_else(|| (u64::MAX, "".into())));
+        self.0
+            .range((
+                Bound::Excluded((person, Reverse(log_index), topic)),
+                Bound::Unbounded,
+            ))
+            .take_while(move |(of, ..)| *of == person)
+            .map(|(_, Reverse(log_index), topic)| (*log_index, topic))
+    }
+}
