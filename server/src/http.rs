@@ -12,10 +12,12 @@ mod board;
 mod body;
 mod clients;
 mod compat;
+mod conversations;
 mod download;
 mod error_codes;
 mod faults;
 mod functions;
+mod goals;
 mod groups;
 mod headers;
 mod inspect;
@@ -83,10 +85,12 @@ pub(crate) fn router(
         gateway.notices.clone(),
     );
     let mut api = records::routes()
+        .merge(conversations::routes())
         .merge(batch::routes())
         .merge(results::routes())
         .merge(trace::routes())
         .merge(faults::routes())
+        .merge(goals::routes())
         .merge(search::routes())
         .merge(keys::routes())
         .merge(values::routes())

@@ -11,8 +11,9 @@ use wiber_api::service::{
     HISTORY_LIMIT, HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError,
 };
 use wiber_client::{
-    Client, Consistency, Detailed, Group, GroupOptions, LineError, Member, Meter, PublishError, ReadError,
-    ReadFrom, ReadPage, Refusal, Restart, Subscribe, Subscription, SubscriptionEvent,
+    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, Detailed, Group,
+    GroupOptions, LineError, Member, Meter, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal,
+    Restart, Subscribe, Subscription, SubscriptionEvent,
 };
 
 use self::text::{exact_publish, message_view, stored_text};
@@ -133,7 +134,18 @@ impl Messages {
     /// Returns the newest `count` records of a conversation, at most [`HISTORY_LIMIT`]. If no majority answers within
     /// [`STRONG_READ_TIMEOUT`], the records come from one node and may be incomplete.
     pub(crate) async fn history(&self, convo: &str, count: usize) -> Result<HistoryPage, ServiceError> {
-        let page = self.last(convo, count.min(HISTORY_LIMIT) as u64).await?;
+        self.history_before(convo, None, count.min(HISTORY_LIMIT) as u64)
+            .await
+    }
+
+    /// Like [`Self::history`], for the records below the offset `before`.
+    pub(crate) async fn history_before(
+        &self,
+        convo: &str,
+        before: Option<u64>,
+        count: u64,
+    ) -> Result<HistoryPage, ServiceError> {
+        let page = self.last(convo, before, count).await?;
         let consistency = page.consistency;
         let messages = page
             .records
@@ -171,7 +183,7 @@ impl Messages {
         Ok(stream! {
             tokio::pin!(recreated);
             let mut expected = loop {
-                match Box::pin(messages.last(&convo, from.map_or(DEFAULT_HISTORY, |_| 0))).await {
+                match Box::pin(messages.last(&convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))).await {
                     Ok(page) => break first_offset(&page, from),
                     Err(error) => yield FollowEvent::Disconnected { detail: error.detail().to_owned() },
                 }
@@ -242,9 +254,45 @@ impl Messages {
         self.check_any_node_runs().map(|()| &self.client)
     }
 
-    async fn last(&self, convo: &str, count: u64) -> Result<ReadPage, ServiceError> {
+    /// Lists a person's conversations. Like [`Self::history`], it asks one node if no majority answers.
+    pub(crate) async fn conversations(
+        &self,
+        query: ConversationQuery,
+    ) -> Result<ConversationPage, ServiceError> {
+        self.strong_or_local(|consistency| {
+            let mut query = query.clone();
+            query.consistency = consistency;
+            async move { self.client.conversations(&query).await }
+        })
+        .await
+    }
+
+    /// Follows a person's conversations, also while there is no majority.
+    pub(crate) fn watch_conversations(
+        &self,
+        mut query: ConversationQuery,
+    ) -> Result<ConversationWatch, LineError> {
+        query.consistency = Consistency::Local;
+        self.client.watch_conversations(&query)
+    }
+
+    async fn last(&self, convo: &str, before: Option<u64>, count: u64) -> Result<ReadPage, ServiceError> {
+        self.strong_or_local(|consistency| async move {
+            let read = Read::new(convo, ReadFrom::Last)
+                .limit(count)
+                .consistency(consistency);
+            self.client
+                .read_page(&before.into_iter().fold(read, Read::before))
+                .await
+        })
+        .await
+    }
+
+    async fn strong_or_local<T, F: Future<Output = Result<T, ReadError>>>(
+        &self,
+        read: impl Fn(Consistency) -> F,
+    ) -> Result<T, ServiceError> {
         self.check_any_node_runs()?;
-        let read = |consistency| self.client.read(convo, ReadFrom::Last, count, consistency);
         match timeout(STRONG_READ_TIMEOUT, read(Consistency::Strong)).await {
             Ok(Ok(page)) => return Ok(page),
             Ok(Err(ReadError::Rejected(reason))) => return Err(invalid(&reason)),

@@ -1,6 +1,7 @@
 //! The code that the HTTP routes ([`crate::http`]) and the WebSocket routes ([`crate::ws`]) share: the state of their
 //! handlers, the parameters of a request, and the error answers.
 
+pub(crate) mod conversations;
 mod error;
 mod error_kind;
 mod extract;
@@ -39,6 +40,7 @@ pub(crate) struct GatewayState {
     pub(crate) trends: crate::trends::Trends,
     pub(crate) sample: Arc<crate::sample::Sample>,
     pub(crate) notices: Arc<crate::notices::Notices>,
+    pub(crate) goals: Arc<crate::goals::Goals>,
     pub(crate) player: Arc<Player>,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,

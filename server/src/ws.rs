@@ -4,6 +4,7 @@
 //! use up the gateway's memory ([`pump`]).
 
 mod cluster;
+mod conversations;
 mod convo;
 mod events;
 mod framing;
@@ -89,6 +90,9 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
         .for_publish("GET /live/topic/{convo}", topic::open)
         .summary("follow_conversation", "Follow a conversation")
         .frames::<topic::Frame>()
+        .for_look("GET /live/conversations", conversations::open)
+        .summary("follow_conversations", "Follow a person's conversations")
+        .frames::<conversations::Frame>()
         .section(Section::Older)
         .for_publish("GET /ws/{convo}", convo::open)
         .summary("follow_lines", "Follow new lines")

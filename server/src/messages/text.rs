@@ -2,9 +2,7 @@
 
 use wiber_api::service::{MessageView, PublishRequest, ServiceError};
 use wiber_client::{Publish, RecordLine};
-
-/// The header that tells a sender's name from other text before a colon.
-const SENDER_HEADER: &str = "sender";
+use wiber_protocol::conversation::HEADER_SENDER;
 
 fn sender(request: &PublishRequest) -> Option<&str> {
     request
@@ -19,7 +17,7 @@ pub(super) fn exact_publish(convo: &str, text: &str, request: &PublishRequest) -
     // A browser submits each line break of a form as CR LF.
     let publish = Publish::new(convo, text.replace("\r\n", "\n"));
     match sender(request) {
-        Some(sender) => publish.header(SENDER_HEADER, sender),
+        Some(sender) => publish.header(HEADER_SENDER, sender),
         None => publish,
     }
 }
@@ -59,7 +57,7 @@ pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceErr
 pub(super) fn message_view(kind: &str, record: RecordLine) -> MessageView {
     let timestamp = record.ts_secs();
     MessageView {
-        sender: record.headers.get(SENDER_HEADER).cloned(),
+        sender: record.headers.get(HEADER_SENDER).cloned(),
         binary_bytes: binary_bytes(&record),
         kind: kind.to_owned(),
         offset: record.offset,

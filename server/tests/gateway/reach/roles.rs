@@ -101,9 +101,10 @@ fn the_openapi_document_has_the_prefix_and_the_roles_of_the_table() {
                 assert!(path == "/login" || path == "/logout", "{path}");
                 continue;
             };
-            let row = table
-                .iter()
-                .find(|row| row.0.replace("WS", "GET") == method.to_uppercase() && row.1 == path);
+            let row = table.iter().find(|row| {
+                row.0.replace("WS", "GET") == method.to_uppercase()
+                    && row.1.trim_end_matches("?person=name") == path
+            });
             let (.., cells) = row.unwrap_or_else(|| panic!("the table lacks {method} {path}"));
             assert_eq!(
                 COLUMNS[cells.iter().position(|yes| *yes).unwrap()],

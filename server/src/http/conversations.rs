@@ -1,0 +1,192 @@
+//! The routes of a messenger: a person's conversations, sending, paging back and read markers.
+//!
+//! Names are parameters and no parts of the path, because a name can be `..`.
+
+use std::sync::Arc;
+
+use axum::{Extension, Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_api::{role::UserRole, service::HistoryPage};
+use wiber_client::{ConversationPage, DirectMessage, ReadError};
+use wiber_protocol::{
+    conversation::{check_person, topic_of},
+    line::{check_id, check_topic},
+};
+
+use super::body::JsonBody;
+use crate::{
+    connections::Connection,
+    messages::CHANGE_TIMEOUT,
+    openapi::{Routes, Section},
+    request::{
+        ApiError, GatewayState, QueryOf,
+        conversations::{ConversationsQuery, shown_to},
+        from_params, publish_error,
+    },
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new(Section::Messages)
+        .for_look("GET /api/conversations", list)
+        .summary("list_conversations", "List a person's conversations")
+        .details(
+            "Newest first. Without a majority, returns what one node has. The role `look` gets no `last`.",
+        )
+        .for_publish("POST /api/conversations/messages", send)
+        .summary("send_direct_message", "Send a message to a person")
+        .errors(&[409, 507])
+        .for_publish("GET /api/conversations/messages", messages)
+        .summary("read_direct_messages", "Page back through a conversation")
+        .details("Oldest first. An empty page means that there is no earlier message.")
+        .for_publish("POST /api/conversations/read", mark)
+        .summary("mark_read", "Mark a conversation as read")
+}
+
+async fn list(
+    State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
+    QueryOf(query): QueryOf<ConversationsQuery>,
+) -> Result<Json<ConversationPage>, ApiError> {
+    Ok(Json(shown_to(
+        role,
+        gateway.messages.conversations(query.into()).await?,
+    )))
+}
+
+#[derive(JsonSchema)]
+struct NewDirectMessage {
+    from: String,
+    to: String,
+    text: String,
+    /// A message is stored once per id.
+    id: Option<String>,
+}
+
+from_params!(NewDirectMessage {
+    from: checked(check_person) => given,
+    to: checked(check_person) => given,
+    text: required_text(),
+    id: checked(check_id),
+});
+
+#[derive(Serialize, JsonSchema)]
+struct SentDirectMessage {
+    topic: String,
+    id: String,
+    offset: Option<u64>,
+    /// `null` if an earlier attempt has stored the message.
+    logical_time: Option<u64>,
+    duplicate: bool,
+}
+
+async fn send(
+    State(gateway): State<GatewayState>,
+    JsonBody(new): JsonBody<NewDirectMessage>,
+) -> Result<Json<SentDirectMessage>, ApiError> {
+    let message = DirectMessage::new(&new.from, &new.to, &new.text)?;
+    let client = gateway.messages.running_client()?;
+    let id = new.id.clone().unwrap_or_else(|| client.make_id());
+    let message = message.id(&id).deadline(CHANGE_TIMEOUT);
+    let sent = client
+        .send_direct(&message)
+        .await
+        .map_err(|error| publish_error(error, &id))?;
+    Ok(Json(SentDirectMessage {
+        topic: message.topic().to_owned(),
+        id,
+        offset: sent.offset,
+        logical_time: sent.logical_time,
+        duplicate: sent.duplicate && new.id.is_some(),
+    }))
+}
+
+/// Returns the topic that a request names by itself, or by its two people.
+fn named(topic: Option<String>, person: Option<&str>, with: Option<&str>) -> Result<String, ApiError> {
+    match (topic, person, with) {
+        (Some(topic), _, None) => Ok(topic),
+        (None, Some(person), Some(with)) => Ok(topic_of(person, with)?),
+        _ => Err(ApiError::invalid(
+            "Name the conversation either by `person` and `with`, or by `topic`.",
+        )),
+    }
+}
+
+#[derive(JsonSchema)]
+struct DirectMessagesQuery {
+    person: Option<String>,
+    /// The other person.
+    with: Option<String>,
+    /// The conversation's topic, in place of the two people.
+    topic: Option<String>,
+    /// Returns only messages below this offset.
+    before: Option<u64>,
+    /// Maximum number of messages. The default is 50.
+    #[schemars(range(min = 1, max = 1_000))]
+    limit: u64,
+}
+
+from_params!(DirectMessagesQuery {
+    person: checked(check_person),
+    with: checked(check_person),
+    topic: checked(check_topic),
+    before: number(),
+    limit: number_in(1..=1_000).unwrap_or(50),
+});
+
+async fn messages(
+    State(gateway): State<GatewayState>,
+    Extension(connection): Extension<Arc<Connection>>,
+    QueryOf(query): QueryOf<DirectMessagesQuery>,
+) -> Result<Json<HistoryPage>, ApiError> {
+    let topic = named(query.topic, query.person.as_deref(), query.with.as_deref())?;
+    let messages = gateway.messages.metered(connection);
+    Ok(Json(
+        messages.history_before(&topic, query.before, query.limit).await?,
+    ))
+}
+
+#[derive(JsonSchema)]
+struct NewReadMarker {
+    /// Who has read.
+    person: String,
+    /// The other person.
+    with: Option<String>,
+    /// The conversation's topic, in place of `with`.
+    topic: Option<String>,
+    /// The last message that was read. The default is the newest one.
+    offset: Option<u64>,
+}
+
+from_params!(NewReadMarker {
+    person: checked(check_person) => given,
+    with: checked(check_person),
+    topic: checked(check_topic),
+    offset: number(),
+});
+
+#[derive(Serialize, JsonSchema)]
+struct ReadMarker {
+    topic: String,
+    /// The offset at which the marker stands now.
+    read: u64,
+}
+
+async fn mark(
+    State(gateway): State<GatewayState>,
+    JsonBody(new): JsonBody<NewReadMarker>,
+) -> Result<Json<ReadMarker>, ApiError> {
+    let topic = named(new.topic, Some(&new.person), new.with.as_deref())?;
+    let client = gateway.messages.running_client()?;
+    match client
+        .mark_read(&topic, &new.person, new.offset.unwrap_or(u64::MAX))
+        .await
+    {
+        Ok(read) => Ok(Json(ReadMarker { topic, read })),
+        Err(ReadError::Unavailable(reason)) => Err(ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("Cannot mark as read: {reason}."),
+        )),
+        Err(error) => Err(error.into()),
+    }
+}
