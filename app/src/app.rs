@@ -117,6 +117,7 @@ pub fn App() -> impl IntoView {
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />
+                    <Route path=path!("/messages") view=page(lazy::Messages) ssr=SsrMode::Async />
                     <Route path=path!("/queues") view=page(lazy::Queues) />
                     <Route path=path!("/queues/:queue") view=page(lazy::Group) />
                     <Route path=path!("/queues/:queue/job") view=page(lazy::Job) />
@@ -132,6 +133,7 @@ pub fn App() -> impl IntoView {
                     <Route path=path!("/timeline/election") view=page(lazy::Election) />
                     <Route path=path!("/time") view=page(lazy::Time) />
                     <Route path=path!("/faults") view=page(lazy::Faults) />
+                    <Route path=path!("/goals") view=page(lazy::Goals) />
                     <Route path=path!("/nodes/:id") view=page(lazy::Node) />
                     <Route path=path!("/terminals") view=page(lazy::Terminals) />
                     <Route path=path!("/dm/:convo") view=ConversationPage ssr=SsrMode::Async />

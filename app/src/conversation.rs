@@ -7,8 +7,8 @@
 pub mod delivery;
 mod forms;
 pub mod line;
+mod list;
 mod open;
-pub mod people;
 pub mod state;
 
 #[cfg(feature = "hydrate")]
@@ -18,10 +18,9 @@ mod keep;
 #[cfg(feature = "hydrate")]
 mod link;
 
-use leptos::{html, prelude::*, server_fn::ServerFn};
+use leptos::{prelude::*, server_fn::ServerFn};
 use leptos_meta::Title;
 use leptos_router::hooks::{use_params_map, use_query_map};
-use people::participants;
 use state::Transcript;
 use wiber_api::{
     role::UserRole,
@@ -29,13 +28,19 @@ use wiber_api::{
     view::NodeView,
     words::encoded,
 };
+use wiber_protocol::conversation::{side_of, sorted_topic};
 
 use crate::{
     api::{self, ApiError, Publish},
     live::{Live, use_live},
     prefix::prefixed,
+    reactive::memo,
     reconnect::Link,
-    ui::{stale::held, title_text},
+    rest,
+    ui::{
+        parts::{link as anchor, relation},
+        title_text,
+    },
 };
 pub use open::OpenConversation;
 
@@ -106,9 +111,45 @@ fn unavailable_reason(live: Live) -> Option<String> {
     (!may_be_asked).then(|| "No node of the cluster answers yet.".to_owned())
 }
 
+/// What a conversation knows of the messenger around it.
+#[derive(Clone, Copy)]
+pub struct Seat {
+    /// Tells two seats of one page apart.
+    pub number: usize,
+    pub person: StoredValue<String>,
+    pub other: StoredValue<String>,
+    pub read_by_other: Memo<u64>,
+    /// The offset of the newest message that was on the screen.
+    pub seen: RwSignal<u64>,
+    /// The link to the topic in which the two people meet, if the open one is another.
+    pub sorted_href: Memo<String>,
+}
+
+/// Notes that `person` has read `topic` up to `offset`.
+pub async fn mark_read(topic: &str, person: &str, offset: u64) -> Result<(), ApiError> {
+    #[derive(serde::Serialize)]
+    struct Marker<'a> {
+        topic: &'a str,
+        person: &'a str,
+        offset: u64,
+    }
+    let body = rest::Body::json(&Marker {
+        topic,
+        person,
+        offset,
+    });
+    rest::send::<serde::de::IgnoredAny>("POST", "/api/conversations/read", Some(body))
+        .await
+        .map(drop)
+}
+
 /// Shows the conversation `convo`. When `convo` changes, loads the new conversation and shows it instead.
 #[component]
-fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> impl IntoView {
+pub fn OneConversation(
+    convo: Memo<String>,
+    #[prop(optional)] seat: Option<Seat>,
+    #[prop(optional)] by_itself: bool,
+) -> impl IntoView {
     if use_context() == Some(UserRole::Look) {
         return view! {
             <section class="conversation">
@@ -131,12 +172,12 @@ fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> im
         },
     );
     view! {
-        <section class="conversation" aria-labelledby="conversation">
+        <section class="conversation" aria-label=move || format!("{}{}", convo.get(), ["", ", second person"][seat.map_or(0, |seat| seat.number)])>
             <Suspense fallback=move || view! { <p class="nothing">"Loading the conversation."</p> }>
                 {move || Suspend::new(async move {
                     let history = history.await;
                     let convo = convo.get_untracked();
-                    view! { <Loaded convo history by_itself /> }
+                    view! { <Loaded convo history by_itself seat /> }
                 })}
             </Suspense>
         </section>
@@ -148,6 +189,7 @@ fn OneConversation(convo: Memo<String>, #[prop(optional)] by_itself: bool) -> im
 #[derive(Clone, Copy)]
 struct Context {
     live: Live,
+    seat: Option<Seat>,
     convo: StoredValue<String>,
     transcript: RwSignal<Transcript>,
     link: RwSignal<Link>,
@@ -166,14 +208,18 @@ struct Context {
 }
 
 #[component]
-fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool) -> impl IntoView {
+fn Loaded(
+    convo: String,
+    history: Result<HistoryPage, ApiError>,
+    by_itself: bool,
+    seat: Option<Seat>,
+) -> impl IntoView {
     let query = use_query_map();
     let named = query.with_untracked(|query| query.get("as"));
-    let sender = named.unwrap_or_else(|| {
-        participants(&convo)
-            .first()
-            .map_or_else(String::new, |name| (*name).to_owned())
-    });
+    let sender = seat
+        .map(|seat| seat.person.get_value())
+        .or(named)
+        .unwrap_or_default();
     let (transcript, consistency, read_error) = match history {
         Ok(page) => (
             Transcript::from_history(page.messages),
@@ -185,6 +231,7 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
     let is_valid = wiber_protocol::line::check_topic(&convo).is_ok();
     let context = Context {
         live: use_live(),
+        seat,
         convo: StoredValue::new(convo.clone()),
         transcript: RwSignal::new(transcript),
         link: RwSignal::new(Link::default()),
@@ -202,20 +249,54 @@ fn Loaded(convo: String, history: Result<HistoryPage, ApiError>, by_itself: bool
         deletions::watch(context);
     }
     OpenConversation::register(context);
+    let title = if let Some(seat) = seat {
+        let href = crate::pages::topic(&convo);
+        let rel = relation(&href);
+        view! { <h2>{seat.other.get_value()}</h2><p><a href=href rel=rel>{convo.clone()}</a></p> }.into_any()
+    } else {
+        let name = memo(move || context.convo.get_value());
+        view! {
+            <h2 id="conversation" class:vh=by_itself>{anchor("", memo(move || own_page(&name.read(), context)), name)}</h2>
+            <p>{anchor("", memo(move || in_messenger(context)), memo(|| "Direct messages".to_owned()))}</p>
+        }
+        .into_any()
+    };
     view! {
-        <div class="title">
-            <h2 id="conversation" class:vh=by_itself>
-                <a href=prefixed(&format!("/dm/{}", encoded(&convo)))>{convo.clone()}</a>
-            </h2>
-            {(!by_itself).then(|| view! { <p>"Select an offset to follow its message."</p> })}
-            {is_valid.then(|| view! { <ConnectionState context /> })}
-        </div>
+        <div class="title">{title}{is_valid.then(|| view! { <ConnectionState context /> })}</div>
         <div class="set">
-            <Messages context read_error />
-            {forms::write_box(context)}
+            {list::messages(context, read_error)}
+            {sorted_topic(&convo).map_or_else(|| forms::write_box(context), |sorted| elsewhere(sorted, context))}
         </div>
-        {forms::other_conversation(convo)}
+        {seat.is_none().then(|| forms::other_conversation(context))}
     }
+}
+
+/// Returns the link to the page of `convo`, which keeps the sender.
+fn own_page(convo: &str, context: Context) -> String {
+    prefixed(&format!(
+        "/dm/{}?as={}",
+        encoded(convo),
+        encoded(&context.sender.read())
+    ))
+}
+
+/// Returns the link to the Messages page, with the open conversation if it is one of the sender's.
+fn in_messenger(context: Context) -> String {
+    let (convo, sender) = (context.convo.get_value(), context.sender.get());
+    let query =
+        side_of(&convo, &sender).map(|_| format!("?as={}&topic={}", encoded(&sender), encoded(&convo)));
+    prefixed(&format!("/messages{}", query.unwrap_or_default()))
+}
+
+/// Stands in place of the form where a message would split the history of two people.
+fn elsewhere(sorted: String, context: Context) -> AnyView {
+    let sorted = memo(move || sorted.clone());
+    let href = context.seat.map_or_else(
+        || memo(move || own_page(&sorted.read(), context)),
+        |seat| seat.sorted_href,
+    );
+    view! { <p class="elsewhere">"These two people write to each other in "{anchor("", href, sorted)}"."</p> }
+        .into_any()
 }
 
 /// Shows the state of the connection, and a note if the newest messages may be missing.
@@ -240,63 +321,4 @@ fn ConnectionState(context: Context) -> impl IntoView {
             {words}
         </span>
     }
-}
-
-#[component]
-fn Messages(context: Context, read_error: Option<String>) -> impl IntoView {
-    let lines = held(context.live, move || context.transcript.with(Transcript::lines));
-    let list = NodeRef::<html::Div>::new();
-    #[cfg(feature = "hydrate")]
-    scroll_to_newest(list, lines);
-    let nothing = move || {
-        if context.transcript.with(Transcript::is_loaded) {
-            "No messages yet.".to_owned()
-        } else {
-            format!(
-                "The history could not be read. {}",
-                read_error.clone().unwrap_or_default()
-            )
-        }
-    };
-    let convo = context.convo;
-    view! {
-        <p class="nothing" hidden=move || lines.with(|lines| !lines.is_empty())>
-            {nothing}
-        </p>
-        <div
-            class="talk"
-            role="log"
-            aria-label="Messages"
-            tabindex="0"
-            node_ref=list
-            hidden=move || lines.with(Vec::is_empty)
-        >
-            <ol>
-                <For each=move || lines.get() key=line::key let:each>
-                    {convo.with_value(|convo| line::view_of(each, convo, context.transcript, context.draft))}
-                </For>
-            </ol>
-        </div>
-    }
-}
-
-/// Scrolls to the end when a message is added, unless the user has scrolled back.
-#[cfg(feature = "hydrate")]
-fn scroll_to_newest(list: NodeRef<html::Div>, lines: Memo<Vec<state::Line>>) {
-    /// Maximum distance from the end, in pixels, at which the list counts as scrolled to the end.
-    const END_REACH_PX: i32 = 48;
-    let height = StoredValue::new(0);
-    Effect::new(move |_| {
-        lines.track();
-        let Some(list) = list.get() else { return };
-        let before = height.get_value();
-        let was_at_end = before - list.scroll_top() - list.client_height() <= END_REACH_PX;
-        // The height is measured in the next animation frame, because the new lines are not on the page yet.
-        request_animation_frame(move || {
-            height.try_set_value(list.scroll_height());
-            if was_at_end {
-                list.set_scroll_top(list.scroll_height());
-            }
-        });
-    });
 }

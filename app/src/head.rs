@@ -23,7 +23,7 @@ fn place_of(path: &str) -> &str {
         [] | ["nodes", _] => "/",
         ["jobs"] | ["topics", _, "groups", QUEUE_GROUP] => "/queues",
         ["topics", _, "groups", _] => "/groups",
-        ["dm", _] => "/topics",
+        ["dm", _] => "/messages",
         [first, ..] => PAGES
             .iter()
             .map(|page| page.1)
@@ -36,7 +36,8 @@ fn place_of(path: &str) -> &str {
 fn tab_of(place: &str) -> &str {
     match place {
         "/groups" | "/clients" => "/topics",
-        "/timeline" | "/time" | "/faults" | "/terminals" => "/",
+        "/timeline" | "/time" | "/faults" | "/terminals" | "/goals" => "/",
+        "/workers" => "/queues",
         own => own,
     }
 }

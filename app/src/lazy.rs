@@ -54,6 +54,7 @@ macro_rules! parts {
 }
 
 parts! {
+    Messages in messages = crate::messages::MessagesPage;
     Topics in topics = crate::topics::TopicsPage;
     Topic in topics = crate::topic::TopicPage;
     Group in queues = crate::group::GroupPage;
@@ -69,6 +70,7 @@ parts! {
     Election in replay = crate::election::ElectionPage;
     Time in time = crate::time::TimePage;
     Faults in faults = crate::faults::FaultsPage;
+    Goals in goals = crate::goals::GoalsPage;
     Node in nodes = crate::node::NodePage;
     Terminals in nodes = crate::terminal::TerminalsPage;
     DockedTerminals in nodes = crate::terminal::DockedTerminals;

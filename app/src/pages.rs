@@ -8,17 +8,19 @@ use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.
-pub const PAGES: [(&str, &str, &str); 10] = [
-    ("q", "/queues", "Queues"),
-    ("w", "/workers", "Workers"),
-    ("o", "/topics", "Topics"),
-    ("r", "/groups", "Groups"),
-    ("e", "/clients", "Clients"),
+pub const PAGES: [(&str, &str, &str); 12] = [
     ("c", "/", "Cluster"),
     ("t", "/timeline", "Timeline"),
     ("i", "/time", "Time"),
     ("f", "/faults", "Faults"),
     ("l", "/terminals", "Terminals"),
+    ("a", "/goals", "Goals"),
+    ("m", "/messages", "Messages"),
+    ("q", "/queues", "Queues"),
+    ("w", "/workers", "Workers"),
+    ("o", "/topics", "Topics"),
+    ("r", "/groups", "Groups"),
+    ("e", "/clients", "Clients"),
 ];
 
 pub fn node(id: &str) -> String {

@@ -58,6 +58,11 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
     send("GET", path, None).await
 }
 
+/// Returns the answer with which the server renders the page. The browser makes no request.
+pub fn as_rendered<T: DeserializeOwned>(path: &str) -> Option<Result<T, ApiError>> {
+    rendered::answer(path).as_ref().map(parse)
+}
+
 /// The answer to [`listing_of`].
 #[derive(serde::Deserialize)]
 pub struct Listing {

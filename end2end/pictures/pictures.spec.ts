@@ -40,6 +40,10 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   await picture('timeline', 'light');
   await publisher.stop();
+  await cluster.publish('dm:ada:alan', 'alan: Lunch at noon?');
+  await dashboard.open('/messages?as=ada&with=grace&as2=grace&with2=ada');
+  await expect(page.getByText('read', { exact: true })).toHaveCount(3);
+  await picture('messages', 'light');
 });
 
 test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) => {

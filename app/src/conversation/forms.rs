@@ -2,7 +2,9 @@
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
 
-use super::{Context, people::participants};
+use wiber_protocol::conversation::{people_of, side_of};
+
+use super::Context;
 use crate::{api::Publish, prefix::prefixed};
 #[cfg(feature = "hydrate")]
 use leptos_router::hooks::{use_location, use_navigate};
@@ -22,28 +24,21 @@ pub(super) fn write_box(context: Context) -> AnyView {
         }
     };
     let convo = context.convo.get_value();
-    let names = participants(&convo)
-        .into_iter()
-        .map(str::to_owned)
-        .collect::<Vec<_>>();
     let placeholder = move || {
-        let sender = context.sender.get();
-        let others: Vec<&String> = names.iter().filter(|name| **name != sender).collect();
-        match others.as_slice() {
-            [] => "Write a message".to_owned(),
-            [other] => format!("Write to {other}"),
-            _ => "Write to everyone".to_owned(),
+        let convo = context.convo.get_value();
+        match people_of(&convo).zip(side_of(&convo, &context.sender.read())) {
+            Some((people, own)) => format!("Write to {}", people[1 - own]),
+            None => "Write a message".to_owned(),
         }
     };
+    let is_seated = context.seat.is_some();
     view! {
         <form class="say" method="post" action=prefixed(Publish::url()) on:submit=submit>
             <input type="hidden" name="convo" value=convo />
             <input type="hidden" name="exact" value="true" />
-            <label class="vh" for="say-sender">
-                "Sender"
-            </label>
             <input
-                id="say-sender"
+                type=if is_seated { "hidden" } else { "text" }
+                aria-label=(!is_seated).then_some("Sender")
                 class="sender"
                 name="sender"
                 autocomplete="off"
@@ -53,24 +48,21 @@ pub(super) fn write_box(context: Context) -> AnyView {
                 prop:value=context.sender
                 on:input=move |event| context.sender.set(event_target_value(&event))
             />
-            <label class="vh" for="say-message">
-                "Message"
-            </label>
             <textarea
-                id="say-message"
+                aria-label="Message"
                 class="message"
                 name="message"
                 data-focus="publish"
                 autocomplete="off"
                 required
                 rows="1"
-                title="Enter publishes. Shift+Enter starts a new line."
+                title="Enter sends. Shift+Enter starts a new line."
                 on:keydown=send_on_enter
                 placeholder=placeholder
                 prop:value=context.draft
                 on:input=move |event| context.draft.set(event_target_value(&event))
             ></textarea>
-            <button class="btn">"Publish"</button>
+            <button class="btn">{if is_seated { "Send" } else { "Publish" }}</button>
         </form>
         <p class="error-note alarm small" role="alert" hidden=move || context.send_error.with(Option::is_none)>
             {move || context.send_error.get()}
@@ -80,7 +72,8 @@ pub(super) fn write_box(context: Context) -> AnyView {
 
 /// The form that opens another conversation, with or without wasm. It is a plain `<form>` because the router's `Form`
 /// component would add kilobytes to the wasm file.
-pub(super) fn other_conversation(convo: String) -> AnyView {
+pub(super) fn other_conversation(context: Context) -> AnyView {
+    let convo = context.convo.get_value();
     let other = NodeRef::<html::Input>::new();
     #[cfg(feature = "hydrate")]
     let (navigate, here) = (use_navigate(), use_location().pathname);
@@ -89,9 +82,10 @@ pub(super) fn other_conversation(convo: String) -> AnyView {
         #[cfg(feature = "hydrate")]
         if let Some(other) = other.get_untracked() {
             let address = format!(
-                "{}?convo={}",
+                "{}?convo={}&as={}",
                 here.get_untracked(),
-                wiber_api::words::encoded(&other.value())
+                wiber_api::words::encoded(&other.value()),
+                wiber_api::words::encoded(&context.sender.read_untracked())
             );
             // The address already contains the path prefix.
             navigate(&address, crate::pages::in_place());
@@ -110,6 +104,7 @@ pub(super) fn other_conversation(convo: String) -> AnyView {
                 value=convo
                 node_ref=other
             />
+            <input type="hidden" name="as" value=context.sender.get_untracked() />
             <button class="word">"open"</button>
         </form>
     }

@@ -6,13 +6,18 @@ use wiber_api::{
     service::MessageView,
     words::{NBSP, counted, grouped, millis},
 };
+use wiber_protocol::conversation::split_sender;
 
 use super::{
+    Context,
     delivery::{Delivery, Outgoing, OwnDelivery, Receipt, Stored},
-    people::split_sender,
-    state::{Line, Transcript},
+    state::Line,
 };
-use crate::{live::use_live, pages};
+use crate::{
+    pages,
+    reactive::derived,
+    ui::{clock::Clock, parts::relation},
+};
 
 /// A conversation shows this much of a message, and a link to the whole message.
 const SHOWN_CHARS: usize = 5_000;
@@ -177,17 +182,15 @@ fn place(offset: Option<u64>, logical_time: Option<u64>) -> String {
 pub fn key(line: &Line) -> String {
     match line {
         Line::Deleted { from, to } => format!("hole {from} {to}"),
-        Line::Stored(stored) => format!("{} {:?}", stored.view.message_id, stored.own),
+        Line::Stored(stored) => format!(
+            "{} {} {:?}",
+            stored.view.offset, stored.view.message_id, stored.own
+        ),
         Line::Outgoing(outgoing) => format!("{} {:?}", outgoing.message_id, outgoing.delivery),
     }
 }
 
-pub fn view_of(
-    line: Line,
-    convo: &str,
-    transcript: RwSignal<Transcript>,
-    draft: RwSignal<String>,
-) -> AnyView {
+pub(super) fn view_of(line: Line, context: Context) -> AnyView {
     match line {
         Line::Deleted { from, to } => {
             let range = if from == to {
@@ -197,37 +200,65 @@ pub fn view_of(
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
-        Line::Stored(stored) => stored_view(&stored, convo),
-        Line::Outgoing(outgoing) => outgoing_view(outgoing, transcript, draft),
+        Line::Stored(stored) => stored_view(&stored, context),
+        Line::Outgoing(outgoing) => outgoing_view(outgoing, context),
     }
 }
 
-fn stored_view(stored: &Stored, convo: &str) -> AnyView {
-    let live = use_live();
+fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView {
+    let convo = &stored.view.topic;
     let status = stored_status(stored);
     let view = &stored.view;
     let (sender, message) = split_sender(&view.text, convo, view.sender.as_deref());
     let at_ms = seconds_to_ms(view.timestamp);
+    let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
+    let own_seat = seat.filter(|seat| is_from(seat.person));
+    // In a seat, the side of a message tells which of the two people wrote it.
+    let is_plain = own_seat.is_some() || seat.is_some_and(|seat| is_from(seat.other));
+    let (offset, href) = (view.offset, pages::message(convo, view.offset));
+    let rel = relation(&href);
+    let (place, words) = match seat {
+        Some(_) => (place(None, Some(view.logical_time)), String::new()),
+        None => (status.place, status.words),
+    };
+    let receipt = own_seat.map(|seat| {
+        let word = derived(move || {
+            if seat.read_by_other.get() >= offset {
+                "read"
+            } else {
+                "stored"
+            }
+        });
+        view! { <span class=word>{word}</span> }.into_any()
+    });
+    let moment = move || {
+        Clock {
+            now_ms: live.heard_at_untracked(),
+            offset_min: live.utc_offset_min(),
+        }
+        .moment(at_ms)
+    };
     view! {
         <li
             class="message"
-            class:own=stored.own.is_some()
+            class:own=stored.own.is_some() || own_seat.is_some()
             data-message-id=view.message_id.clone()
             data-offset=view.offset
             data-lamport=view.logical_time
             data-state=if stored.own.is_some() { "delivered" } else { "stored" }
         >
-            <span class="from">{sender.unwrap_or_default().to_owned()}</span>
+            <span class="from" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
             <span class="text">{body(view, message)}</span>
             <span class="state">
-                {status.step.map(squares)}
-                <a class="place" title="The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=pages::message(convo, view.offset)>{status.place}</a>
+                {status.step.filter(|_| seat.is_none()).map(squares)}
+                <a class="place" title="Follow this message through the cluster. The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=href rel=rel>{place}</a>
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
-                        {move || live.time_of_day(at_ms).get(..8).map(str::to_owned)}
+                        {moment}
                     </time>
-                    {(!status.words.is_empty())
-                        .then(|| view! { <span title="on the disks of a majority">{status.words}</span> })}
+                    {receipt}
+                    {(!words.is_empty())
+                        .then(|| view! { <span title="on the disks of a majority">{words}</span> })}
                 </span>
             </span>
         </li>
@@ -235,10 +266,19 @@ fn stored_view(stored: &Stored, convo: &str) -> AnyView {
     .into_any()
 }
 
-fn outgoing_view(outgoing: Outgoing, transcript: RwSignal<Transcript>, draft: RwSignal<String>) -> AnyView {
+fn outgoing_view(
+    outgoing: Outgoing,
+    Context {
+        transcript,
+        draft,
+        seat,
+        ..
+    }: Context,
+) -> AnyView {
     let status = outgoing_status(&outgoing);
     let step = status.step.map_or("", Step::name);
     let is_refused = matches!(outgoing.delivery, Delivery::Refused { .. });
+    let pending = (seat.is_some() && !outgoing.delivery.is_final()).then_some("pending: ");
     let id = outgoing.message_id.clone();
     // Removes a refused message from the page. Puts its text back into the input field, unless the user has written
     // something there.
@@ -253,12 +293,12 @@ fn outgoing_view(outgoing: Outgoing, transcript: RwSignal<Transcript>, draft: Rw
     };
     view! {
         <li class="message own" data-message-id=outgoing.message_id data-state=step>
-            <span class="from">{outgoing.sender}</span>
+            <span class="from" class:vh=seat.is_some()>{outgoing.sender}</span>
             <span class="text">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
             <span class="state" class:alarm=status.alarm>
                 {status.step.map(squares)}
                 {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}
-                <span class="how">{status.words}</span>
+                <span class="how">{pending}{status.words}</span>
                 {(!status.why.is_empty())
                     .then(|| view! { <span class="why" title=status.why.clone()>{status.why.clone()}</span> })}
                 {is_refused
@@ -301,6 +341,7 @@ fn seconds_to_ms(seconds: f64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::conversation::state::Transcript;
 
     fn outgoing(delivery: Delivery) -> StatusText {
         let mut transcript = Transcript::default();

@@ -14,7 +14,7 @@ use wiber_api::{service::MessageView, words::encoded};
 use super::{
     Context,
     delivery::Outgoing,
-    keep::persist_outbox,
+    keep::{self, persist_outbox},
     state::{Arrival, Connected, QueueError, Transcript},
     unavailable_reason,
 };
@@ -224,6 +224,7 @@ fn send_all(context: Context) {
     if was_sending != Some(false) {
         return;
     }
+    let (key, convo) = (keep::key(context), context.convo.get_value());
     spawn_local(async move {
         let mut backoff = Backoff::default();
         while let Some(next) = context
@@ -232,7 +233,7 @@ fn send_all(context: Context) {
             .flatten()
         {
             let id = next.message_id.clone();
-            send(next, context).await;
+            send(next, &convo, context).await;
             let is_unconfirmed = context
                 .transcript
                 .try_with_untracked(|transcript| transcript.is_unconfirmed(&id));
@@ -242,30 +243,72 @@ fn send_all(context: Context) {
                 backoff.reset();
             }
         }
-        context.is_sending.try_set_value(false);
+        if context.is_sending.try_set_value(false).is_some() {
+            send_kept(&key, &convo).await;
+        }
     });
 }
 
-async fn send(message: Outgoing, context: Context) {
-    let id = message.message_id.clone();
-    let Some(convo) = context.convo.try_get_value() else {
-        return;
-    };
+/// Goes on sending the saved outbox of a conversation that the user has left. A refused message stays there, so that the user
+/// finds it with its reason on returning.
+async fn send_kept(key: &str, convo: &str) {
+    let mut backoff = Backoff::default();
+    while let Some(next) = keep::kept(key).into_iter().next() {
+        match attempt(convo, &next.message_id, next.sender, next.text, true).await {
+            Ok(_) => {
+                let mut left = keep::kept(key);
+                left.retain(|message| message.message_id != next.message_id);
+                keep::save(key, &left);
+            }
+            Err(error) if error.is_refusal() => return,
+            Err(_) => TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await,
+        }
+    }
+}
+
+async fn send(message: Outgoing, convo: &str, context: Context) {
+    let id = message.message_id;
+    // A seat marks whatever it shows.
+    let answer = attempt(convo, &id, message.sender, message.text, context.seat.is_none()).await;
+    context.transcript.try_update(|transcript| match answer {
+        Ok(status) => transcript.acknowledged(&id, &status, now_us()),
+        Err(error) if error.is_refusal() => transcript.refused(&id, &error.detail),
+        Err(error) => transcript.unknown(&id, &error.detail),
+    });
+}
+
+/// Publishes a message once, and returns the node's answer. With `marks`, it then moves the sender's read marker.
+async fn attempt(
+    convo: &str,
+    id: &str,
+    sender: String,
+    text: String,
+    marks: bool,
+) -> Result<String, api::ApiError> {
+    let convo = convo.to_owned();
     let publish = api::publish(
-        convo,
-        message.text,
-        Some(message.sender),
-        Some(message.message_id),
+        convo.clone(),
+        text,
+        Some(sender.clone()),
+        Some(id.to_owned()),
         Some(true),
     );
-    let answer = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await;
-    // If the conversation is no longer on the page, the answer is dropped.
-    let _ = context.transcript.try_update(|transcript| match answer {
-        Either::Left((Ok(report), _)) => transcript.acknowledged(&id, &report.status, now_us()),
-        Either::Left((Err(error), _)) if error.is_refusal() => transcript.refused(&id, &error.detail),
-        Either::Left((Err(error), _)) => transcript.unknown(&id, &error.detail),
-        Either::Right(_) => transcript.unknown(&id, "The gateway did not answer within 10 seconds."),
-    });
+    let Either::Left((answer, _)) = select(Box::pin(publish), TimeoutFuture::new(PUBLISH_TIMEOUT_MS)).await
+    else {
+        return Err(api::ApiError::new(
+            "The gateway did not answer within 10 seconds.".to_owned(),
+        ));
+    };
+    let status = answer?.status;
+    let offset = super::delivery::read_status(&status).and_then(|receipt| receipt.offset);
+    if let Some(offset) = offset.filter(|_| marks && super::side_of(&convo, &sender).is_some()) {
+        spawn_local(async move {
+            if let Err(error) = super::mark_read(&convo, &sender, offset).await {
+                leptos::logging::warn!("a sent message counts as unread: {error}");
+            }
+        });
+    }
+    Ok(status)
 }
 
 /// Returns a unique message id: 128 random bits in hex.

@@ -15,7 +15,7 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 
 use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, Unconfirmed, read_status};
 
-/// Maximum number of stored messages that the page keeps. Beyond that, the oldest message is dropped.
+/// Maximum number of stored messages that the page keeps, besides those that the user has scrolled back to. Beyond that, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;
 /// Maximum number of messages in the outbox. While the outbox is full, new messages are rejected.
 pub const OUTBOX_KEPT: usize = 100;
@@ -79,6 +79,10 @@ pub struct Transcript {
     outbox: VecDeque<Outgoing>,
     /// The offset of each message in `stored`, by message id.
     by_id: HashMap<String, u64>,
+    /// The number of messages that the user has loaded by scrolling back.
+    earlier: usize,
+    /// The topic is known to have no message below this offset.
+    start: u64,
 }
 
 impl Transcript {
@@ -146,7 +150,7 @@ impl Transcript {
         self.by_id.insert(message.message_id.clone(), offset);
         self.stored.push_back(Stored { view: message, own });
         self.next_offset = Some(expected + 1);
-        if self.stored.len() > MESSAGES_KEPT
+        if self.stored.len() > MESSAGES_KEPT + self.earlier
             && let Some(oldest) = self.stored.pop_front()
         {
             self.by_id.remove(&oldest.view.message_id);
@@ -159,8 +163,28 @@ impl Transcript {
         Some(self.stored.front()?.view.offset)
     }
 
+    /// Returns the offset below which the topic may have further messages.
+    pub fn earlier_than(&self) -> Option<u64> {
+        self.first_offset().filter(|first| *first > self.start.max(1))
+    }
+
+    /// Adds the messages that were read below the offset `before`, unless the transcript begins elsewhere by now.
+    pub fn prepend(&mut self, before: u64, messages: Vec<MessageView>) {
+        self.earlier += messages.len();
+        if messages.is_empty() {
+            self.start = before;
+        }
+        if self.first_offset() == Some(before) {
+            for view in messages.into_iter().rev() {
+                self.by_id.insert(view.message_id.clone(), view.offset);
+                self.stored.push_front(Stored { view, own: None });
+            }
+        }
+    }
+
     /// Removes the stored messages below `offset`, because the cluster has deleted them.
     pub fn drop_before(&mut self, offset: u64) {
+        self.start = offset;
         self.retain(&|stored| stored >= offset);
     }
 
@@ -174,7 +198,7 @@ impl Transcript {
     pub fn clear_stored(&mut self) {
         self.stored.clear();
         self.by_id.clear();
-        self.next_offset = None;
+        (self.next_offset, self.earlier, self.start) = (None, 0, 0);
     }
 
     /// Adds a message to the outbox.

@@ -1,0 +1,144 @@
+//! The scrolling list of a conversation's messages. It follows the newest one, and loads earlier ones at its top.
+
+use leptos::{html, prelude::*, task::spawn_local};
+use wiber_api::{service::HistoryPage, words::encoded};
+
+use super::{
+    Context, line,
+    state::{Line, Transcript},
+};
+use crate::{
+    rest,
+    ui::{
+        controls::{button, note, text},
+        stale::held,
+    },
+};
+
+/// Maximum distance from an end, in pixels, at which the list counts as scrolled to that end.
+const END_REACH_PX: i32 = 48;
+
+pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView {
+    let transcript = context.transcript;
+    let lines = held(context.live, move || transcript.with(Transcript::lines));
+    let (list, is_at_end) = (NodeRef::<html::Div>::new(), RwSignal::new(true));
+    follow_newest(context, list, lines, is_at_end);
+    let earlier = Earlier {
+        context,
+        list,
+        is_loading: StoredValue::new(false),
+        error: RwSignal::default(),
+    };
+    let last_top = StoredValue::new(0);
+    let scrolled = move |_| {
+        let Some(list) = list.get_untracked() else { return };
+        let (top, has_risen) = (list.scroll_top(), list.scroll_top() < last_top.get_value());
+        last_top.set_value(top);
+        // New lines move the end away, too. Only scrolling up means that the user has left it.
+        let is_near = list.scroll_height() - top - list.client_height() <= END_REACH_PX;
+        if (is_near || has_risen) && is_near != is_at_end.get_untracked() {
+            is_at_end.set(is_near);
+        }
+        if has_risen && top <= END_REACH_PX {
+            earlier.load();
+        }
+    };
+    let nothing = text(
+        move || match (lines.read().is_empty(), transcript.read().is_loaded()) {
+            (false, _) => String::new(),
+            (true, true) => "No messages yet.".to_owned(),
+            (true, false) => format!(
+                "Messages appear when a node answers. {}",
+                context.stalled.get().or(read_error.clone()).unwrap_or_default()
+            ),
+        },
+    );
+    let more = text(move || {
+        transcript
+            .read()
+            .earlier_than()
+            .map_or("", |_| "earlier messages")
+            .to_owned()
+    });
+    view! {
+        {note("nothing", nothing)}
+        <div class="talk" role="log" aria-label="Messages" tabindex="0" node_ref=list on:scroll=scrolled hidden=move || lines.with(Vec::is_empty)>
+            {button("word earlier", more, move || earlier.load())}
+            {note("alarm small", earlier.error.into())}
+            <ol>
+                <For each=move || lines.get() key=line::key let:each>{line::view_of(each, context)}</For>
+            </ol>
+        </div>
+    }
+    .into_any()
+}
+
+/// Scrolls to the end when a line is added, unless the user has scrolled back and written nothing since. Tells the seat what
+/// its person has seen.
+fn follow_newest(
+    context: Context,
+    list: NodeRef<html::Div>,
+    lines: Memo<Vec<Line>>,
+    is_at_end: RwSignal<bool>,
+) {
+    // A phone's keyboard or a turn of the screen must not hide the newest message.
+    let resized = window_event_listener_untyped("resize", move |_| is_at_end.notify());
+    on_cleanup(move || resized.remove());
+    Effect::new(move |before: Option<usize>| {
+        let lines = lines.read();
+        let outgoing = lines
+            .iter()
+            .rev()
+            .take_while(|line| matches!(line, Line::Outgoing(_)))
+            .count();
+        if let Some(list) = list.get().filter(|_| is_at_end.get() || Some(outgoing) > before) {
+            // The new lines are on the page in the next frame.
+            request_animation_frame(move || list.set_scroll_top(list.scroll_height()));
+            if let Some(seat) = context.seat.filter(|_| !context.live.hidden()) {
+                seat.seen.set(match lines.iter().rev().nth(outgoing) {
+                    Some(Line::Stored(newest)) => newest.view.offset,
+                    _ => 0,
+                });
+            }
+        }
+        outgoing
+    });
+}
+
+/// The loading of the messages before the first shown one.
+#[derive(Clone, Copy)]
+struct Earlier {
+    context: Context,
+    list: NodeRef<html::Div>,
+    is_loading: StoredValue<bool>,
+    error: RwSignal<String>,
+}
+
+impl Earlier {
+    fn load(self) {
+        let before = self.context.transcript.with_untracked(Transcript::earlier_than);
+        let (Some(before), Some(list), false) =
+            (before, self.list.get_untracked(), self.is_loading.get_value())
+        else {
+            return;
+        };
+        self.is_loading.set_value(true);
+        let topic = encoded(&self.context.convo.read_value());
+        spawn_local(async move {
+            let page = rest::get::<HistoryPage>(&format!(
+                "/api/conversations/messages?topic={topic}&before={before}&limit=100"
+            ))
+            .await;
+            self.is_loading.try_set_value(false);
+            self.error
+                .try_set(page.as_ref().err().map(ToString::to_string).unwrap_or_default());
+            if let Ok(page) = page {
+                let from_end = list.scroll_height() - list.scroll_top();
+                self.context
+                    .transcript
+                    .try_update(|shown| shown.prepend(before, page.messages));
+                request_animation_frame(move || list.set_scroll_top(list.scroll_height() - from_end));
+            }
+        });
+    }
+}

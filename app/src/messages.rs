@@ -1,0 +1,106 @@
+//! The Messages page: a messenger for one person, or for two side by side, below the nodes and their kill buttons.
+
+mod address;
+mod feed;
+mod inbox;
+mod name_form;
+mod thread;
+
+use leptos::prelude::*;
+use leptos_meta::Title;
+use leptos_router::hooks::use_location;
+
+use self::{
+    address::{Address, Side},
+    name_form::name_form,
+};
+use crate::{
+    cluster::{badge::node_badge, controls::ClusterControls, facts::Facts},
+    live::use_live,
+    reactive::{each_name, memo},
+    ui::{controls::text, parts::link},
+};
+
+#[component]
+pub fn MessagesPage() -> impl IntoView {
+    let (live, search) = (use_live(), use_location().search);
+    let (facts, address) = (Facts::of(live), memo(move || Address::parse(&search.read())));
+    let [first, second] = [0, 1].map(|number| Side { address, number });
+    #[cfg(feature = "hydrate")]
+    remember_person(first);
+    let is_pair = memo(move || second.has("as"));
+    let switch = memo(move || {
+        if is_pair.get() {
+            "Back to one person"
+        } else {
+            "Two people side by side"
+        }
+        .to_owned()
+    });
+    let state = text(move || facts.headline.read().plain_text());
+    view! {
+        <Title text="Messages · Wiber" />
+        <div class="messages-page">
+            <div class="lede">
+                <h1>"Messages"</h1>
+                <ClusterControls facts />
+                <p class="gloss">
+                    {state}". “Stored” means: on the disks of a majority. "
+                    {link("", memo(move || address.read().with_other_seating()), switch)}
+                </p>
+            </div>
+            <section class="messages-nodes" aria-label="Nodes">
+                {each_name(memo(move || live.node_ids()), move |id| node_badge(id, facts))}
+            </section>
+            <div class="seats">{seat(first)}{move || is_pair.get().then(|| untrack(|| seat(second)))}</div>
+        </div>
+    }
+    .into_any()
+}
+
+/// One person's messenger, or the question who that is.
+fn seat(side: Side) -> AnyView {
+    let content = each_name(memo(move || vec![side.get("as")]), move |person| {
+        if !person.is_empty() {
+            return vec![inbox::inbox(side, person.clone()), thread::thread(side, person)].into_any();
+        }
+        view! {
+            <div class="who-are-you">
+                {name_form(side, "as", "Your name", "Continue")}
+                <p class="small">"Any name will do, and capitals count. The dashboard does not check who you are."</p>
+            </div>
+        }
+        .into_any()
+    });
+    let is_open = memo(move || side.topic().is_some());
+    view! {
+        <section class="seat" id=side.key("seat") aria-label=["First person", "Second person"][side.number]>
+            <div class="set" class:is-open=is_open>{content}</div>
+        </section>
+    }
+    .into_any()
+}
+
+/// Keeps the first person's name in the browser, and uses it when the address names nobody.
+#[cfg(feature = "hydrate")]
+fn remember_person(side: Side) {
+    const KEY: &str = "wiber person";
+    let (navigate, path) = (leptos_router::hooks::use_navigate(), use_location().pathname);
+    // Without a storage, the page asks for the name each time.
+    Effect::new(move |_| {
+        let storage = window().local_storage().ok()??;
+        if side.has("as") {
+            return storage.set_item(KEY, &side.get("as")).ok();
+        }
+        let person = storage
+            .get_item(KEY)
+            .ok()?
+            .filter(|_| path.read_untracked().ends_with("/messages"))?;
+        let options = leptos_router::NavigateOptions {
+            replace: true,
+            ..crate::pages::in_place()
+        };
+        navigate(&side.with(&[("as", Some(&person))]).href(), options);
+        Some(())
+    });
+}

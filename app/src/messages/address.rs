@@ -1,0 +1,93 @@
+//! The address of the Messages page. `as` names the person, `with` or `topic` the open conversation, and `after` the page of
+//! the list. The second person's parameters end in `2`.
+
+use leptos::prelude::*;
+use wiber_api::words::encoded;
+use wiber_protocol::{conversation::topic_of, line::LineError};
+
+use crate::prefix::prefixed;
+
+/// The parameters of the page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Address(pub(super) Vec<(String, String)>);
+
+impl Address {
+    pub(super) fn parse(query: &str) -> Self {
+        Self(serde_urlencoded::from_str(query.trim_start_matches('?')).unwrap_or_default())
+    }
+
+    fn get(&self, key: &str) -> Option<&str> {
+        self.0
+            .iter()
+            .find(|(name, _)| name == key)
+            .map(|(_, value)| value.trim())
+    }
+
+    fn set(&mut self, key: &str, value: Option<&str>) {
+        self.0.retain(|(name, _)| name != key);
+        self.0
+            .extend(value.map(|value| (key.to_owned(), value.to_owned())));
+    }
+
+    pub(super) fn href(&self) -> String {
+        let pairs: Vec<_> = self
+            .0
+            .iter()
+            .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
+            .collect();
+        prefixed(&format!("/messages?{}", pairs.join("&")))
+    }
+
+    /// Returns the link that removes the second person, or that seats the first person's partner there.
+    pub(super) fn with_other_seating(&self) -> String {
+        let mut other = self.clone();
+        other.0.retain(|(name, _)| !name.ends_with('2'));
+        if self.get("as2").is_none() {
+            other.set("as2", Some(self.get("with").unwrap_or_default()));
+        }
+        other.href()
+    }
+}
+
+/// One person's part of the address.
+#[derive(Clone, Copy)]
+pub(super) struct Side {
+    pub address: Memo<Address>,
+    /// 0 or 1.
+    pub number: usize,
+}
+
+impl Side {
+    pub(super) fn key(self, name: &str) -> String {
+        [name, ["", "2"][self.number]].concat()
+    }
+
+    pub(super) fn has(self, name: &str) -> bool {
+        self.address.read().get(&self.key(name)).is_some()
+    }
+
+    pub(super) fn get(self, name: &str) -> String {
+        self.address
+            .read()
+            .get(&self.key(name))
+            .unwrap_or_default()
+            .to_owned()
+    }
+
+    /// Returns the address with these parameters set or removed.
+    pub(super) fn with(self, changes: &[(&str, Option<&str>)]) -> Address {
+        let mut address = self.address.get();
+        for (name, value) in changes {
+            address.set(&self.key(name), *value);
+        }
+        address
+    }
+
+    /// Returns the topic of the open conversation.
+    pub(super) fn topic(self) -> Option<Result<String, LineError>> {
+        match (self.get("with"), self.get("topic")) {
+            (other, _) if !other.is_empty() => Some(topic_of(&self.get("as"), &other)),
+            (_, topic) => (!topic.is_empty()).then_some(Ok(topic)),
+        }
+    }
+}

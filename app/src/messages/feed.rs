@@ -1,0 +1,77 @@
+//! Keeps one page of a person's conversations current. The server renders the page, and a WebSocket brings its changes.
+
+use leptos::prelude::*;
+use wiber_protocol::conversation::ConversationPage;
+
+use crate::rest;
+
+#[derive(Clone, Copy)]
+pub(super) struct Feed {
+    pub page: RwSignal<Option<ConversationPage>>,
+    /// Why the page is missing or may be out of date. Otherwise empty.
+    pub trouble: RwSignal<String>,
+}
+
+/// Follows `/api/conversations?<query>`.
+pub(super) fn feed(query: &str) -> Feed {
+    let rendered = rest::as_rendered(&format!("/api/conversations?{query}")).transpose();
+    let feed = Feed {
+        trouble: RwSignal::new(
+            rendered
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        ),
+        page: RwSignal::new(rendered.unwrap_or_default()),
+    };
+    #[cfg(feature = "hydrate")]
+    {
+        let (live, path) = (crate::live::use_live(), format!("/live/conversations?{query}"));
+        Effect::new(move |_| {
+            if !live.hidden() && !live.paused() {
+                crate::reactive::spawn_until_cleanup(follow(feed, path.clone()));
+            }
+        });
+    }
+    feed
+}
+
+#[cfg(feature = "hydrate")]
+async fn follow(feed: Feed, path: String) {
+    use futures_util::StreamExt as _;
+    use gloo_net::websocket::Message;
+
+    #[derive(serde::Deserialize)]
+    struct Frame {
+        event: String,
+        payload: Option<ConversationPage>,
+        #[serde(default)]
+        detail: String,
+    }
+    let mut backoff = crate::reconnect::Backoff::default();
+    loop {
+        if let Some(mut socket) = crate::reconnect::open(&path).await {
+            while let Some(Ok(Message::Text(text))) = socket.next().await {
+                backoff.reset();
+                feed.trouble.set(match serde_json::from_str(&text) {
+                    Ok(Frame {
+                        payload: page @ Some(_),
+                        ..
+                    }) => {
+                        feed.page.set(page);
+                        String::new()
+                    }
+                    Ok(frame) if frame.event == "error" => return feed.trouble.set(frame.detail),
+                    Ok(_) => "No node answers, so this list is not current.".to_owned(),
+                    Err(error) => format!("The list cannot be read: {error}. Reload the page."),
+                });
+            }
+        }
+        if feed.trouble.read_untracked().is_empty() {
+            feed.trouble
+                .set("The gateway does not answer, so this list is not current.".to_owned());
+        }
+        gloo_timers::future::TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await;
+    }
+}

@@ -1,0 +1,154 @@
+//! A person's conversations, newest first, with their last lines and unread counts.
+
+use leptos::prelude::*;
+use wiber_api::words::{encoded, grouped};
+use wiber_protocol::conversation::{Conversation, check_person};
+
+use super::{
+    address::Side,
+    feed::{Feed, feed},
+    name_form::{focus_soon, name_form},
+    thread::refusal,
+};
+use crate::{
+    live::use_live,
+    markup::{Markup, markup, shown},
+    reactive::{derived, each_name, memo},
+    ui::{
+        clock::Clock,
+        controls::{note, text},
+        parts::{link, relation, text_if},
+    },
+};
+
+pub(super) fn inbox(side: Side, person: String) -> AnyView {
+    let leave = memo(move || {
+        side.with(&[("as", Some("")), ("with", None), ("topic", None), ("after", None)])
+            .href()
+    });
+    let name = person.clone();
+    let pages = each_name(
+        memo(move || vec![side.get("after")]),
+        move |after| match check_person(&person) {
+            Ok(()) => page(side, &person, &after),
+            Err(error) => refusal(error),
+        },
+    );
+    view! {
+        <div class="inbox">
+            <div class="title">
+                <h2><i>"You are "</i><bdi>{name}</bdi></h2>
+                {link("word end", leave, memo(|| "change".to_owned()))}
+            </div>
+            {name_form(side, "with", "Write to", "Open")}
+            {pages}
+        </div>
+    }
+    .into_any()
+}
+
+fn page(side: Side, person: &str, after: &str) -> AnyView {
+    let is_later = !after.is_empty();
+    let feed = feed(&format!(
+        "person={}{}",
+        encoded(person),
+        text_if(is_later, format!("&after={}", encoded(after)))
+    ));
+    let topics = memo(move || {
+        let page = feed.page.read();
+        page.iter()
+            .flat_map(|page| &page.conversations)
+            .map(|each| each.topic.clone())
+            .collect::<Vec<_>>()
+    });
+    let nothing = text(move || {
+        text_if(
+            feed.page.read().is_some() && topics.read().is_empty(),
+            "No conversations yet.",
+        )
+    });
+    let next = memo(move || feed.page.read().as_ref().and_then(|page| page.next_after.clone()));
+    let turn = move |label: &'static str, after: Option<String>| {
+        link(
+            "word",
+            memo(move || side.with(&[("after", after.as_deref())]).href()),
+            memo(move || label.to_owned()),
+        )
+    };
+    view! {
+        {note("nothing", feed.trouble.into())}
+        {note("nothing", nothing)}
+        <ul aria-label="Conversations">{each_name(topics, move |topic| row(side, feed, topic))}</ul>
+        <p class="turn">
+            {is_later.then(|| turn("newest", None))}
+            {move || next.get().map(|after| turn("older conversations", Some(after)))}
+        </p>
+    }
+    .into_any()
+}
+
+fn row(side: Side, feed: Feed, topic: String) -> AnyView {
+    let live = use_live();
+    let listed = memo(move || {
+        let page = feed.page.read();
+        page.iter()
+            .flat_map(|page| &page.conversations)
+            .find(|each| each.topic == topic)
+            .cloned()
+            .unwrap_or_default()
+    });
+    let href = memo(move || {
+        let listed = listed.read();
+        let is_by_name = listed.sorted_topic.is_none() && listed.with.trim() == listed.with;
+        side.with(&[
+            ("with", is_by_name.then_some(&listed.with)),
+            ("topic", (!is_by_name).then_some(&listed.topic)),
+        ])
+        .href()
+    });
+    let current = derived(move || (side.topic() == Some(Ok(listed.read().topic.clone()))).then_some("true"));
+    let content = memo(move || summary(&listed.read(), &side.get("as"), Clock::of(live)));
+    view! {
+        <li>
+            <a
+                href=href
+                rel=derived(move || relation(&href.read()))
+                aria-current=current
+                data-noscroll
+                on:click=move |event| {
+                    // A click without a pointer comes from the keyboard.
+                    if event.detail() == 0 {
+                        focus_soon(side, "textarea");
+                    }
+                }
+                inner_html=shown(move || content.get())
+            ></a>
+        </li>
+    }
+    .into_any()
+}
+
+fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
+    let mut row = markup!("<bdi class=name>{}</bdi> ", conversation.with);
+    if let Some(last) = &conversation.last {
+        let moment = clock.moment(last.at_ms);
+        let short = moment
+            .split_once(',')
+            .or_else(|| moment.rsplit_once(':'))
+            .unwrap_or_default()
+            .0;
+        let from = text_if(last.sender.as_deref() == Some(person), "you: ");
+        let line = last.text.as_deref().unwrap_or("binary");
+        row.push(&markup!("<time>{short}</time> <span class=last><i>{from}</i><bdi>{line}</bdi></span> "; short, from, line));
+    }
+    if conversation.unread > 0 {
+        row.push(&markup!(
+            "<b class=unread>{}<span class=vh> unread</span></b>",
+            grouped(conversation.unread)
+        ));
+    }
+    if conversation.sorted_topic.is_some() {
+        row.push(&markup!(" <i class=last>in {}</i>", conversation.topic));
+    }
+    row
+}

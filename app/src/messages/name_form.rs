@@ -1,0 +1,81 @@
+//! The form that asks for a person's name and puts it into the address, with or without wasm.
+
+use leptos::prelude::*;
+
+use super::address::Side;
+use crate::{
+    markup::markup,
+    prefix::prefixed,
+    reactive::memo,
+    ui::parts::{block, follower},
+};
+
+pub(super) fn name_form(
+    side: Side,
+    parameter: &'static str,
+    label: &'static str,
+    action: &'static str,
+) -> AnyView {
+    let (name, follow) = (RwSignal::new(String::new()), follower());
+    let submit = move |event: leptos::ev::SubmitEvent| {
+        event.prevent_default();
+        let href = side.with(&[(parameter, Some(name.read().trim()))]).href();
+        name.set(String::new());
+        follow(&href);
+        focus_soon(
+            side,
+            if parameter == "as" {
+                ".inbox input[required]"
+            } else {
+                "textarea"
+            },
+        );
+    };
+    let others = memo(move || {
+        let pairs = side.with(&[(parameter, None)]).0;
+        pairs
+            .iter()
+            .map(
+                |(name, value)| markup!("<input type=hidden name=\"{name}\" value=\"{value}\">"; name, value),
+            )
+            .collect()
+    });
+    view! {
+        <form class="name-form" method="get" action=prefixed("/messages") on:submit=submit>
+            <label>
+                <span>{label}</span>
+                <input
+                    name=side.key(parameter)
+                    required
+                    autocomplete="off"
+                    autocapitalize="none"
+                    spellcheck="false"
+                    prop:value=name
+                    on:input=move |event| name.set(event_target_value(&event))
+                />
+            </label>
+            <button class="btn">{action}</button>
+            {block("vh", others)}
+        </form>
+    }
+    .into_any()
+}
+
+/// Focuses an element of a seat once the navigation has rendered it, unless the user has moved on. Gives up after 300 frames.
+pub(super) fn focus_soon(side: Side, selector: &str) {
+    fn attempt(selector: String, from: Option<leptos::web_sys::Element>, frames: u32) {
+        request_animation_frame(move || {
+            let active = document().active_element();
+            if frames == 0 || (active != from && active != document().body().map(Into::into)) {
+                return;
+            }
+            crate::ui::controls::focus(&selector);
+            attempt(selector, from, frames - 1);
+        });
+    }
+    attempt(
+        format!("#{} {selector}", side.key("seat")),
+        document().active_element(),
+        300,
+    );
+}

@@ -1,0 +1,102 @@
+//! The open conversation of a seat. It moves the person's read marker to what is on the screen.
+
+use leptos::{prelude::*, task::spawn_local};
+use wiber_api::words::encoded;
+use wiber_protocol::{
+    conversation::{people_of, side_of, sorted_topic},
+    line::LineError,
+};
+
+use super::{address::Side, feed::feed};
+use crate::{
+    conversation::{OneConversation, Seat, mark_read},
+    lazy::retry_pause,
+    reactive::{each_name, memo},
+    ui::{controls::note, parts::link},
+};
+
+pub(super) fn thread(side: Side, person: String) -> AnyView {
+    let content = each_name(
+        memo(move || vec![format!("{:?}", side.topic())]),
+        move |_| match untrack(|| side.topic()) {
+            Some(Ok(topic)) => open(side, person.clone(), topic),
+            Some(Err(error)) => refusal(error),
+            None => note(
+                "nothing",
+                "Choose a conversation, or begin one by a person’s name."
+                    .to_owned()
+                    .into(),
+            ),
+        },
+    );
+    let back = memo(move || side.with(&[("with", None), ("topic", None)]).href());
+    view! { <div class="thread">{link("word back", back, memo(|| "all conversations".to_owned()))}{content}</div> }.into_any()
+}
+
+pub(super) fn refusal(error: LineError) -> AnyView {
+    note(
+        "nothing alarm",
+        format!(
+            "Not opened: {}.",
+            error.to_string().trim_start_matches("ERR usage: ")
+        )
+        .into(),
+    )
+}
+
+fn open(side: Side, person: String, topic: String) -> AnyView {
+    let (Some(people), Some(own)) = (people_of(&topic), side_of(&topic, &person)) else {
+        return refusal(LineError::Usage("this is not one of your conversations"));
+    };
+    let other = StoredValue::new(people[1 - own].to_string());
+    let page = feed(&format!("person={}&topic={}", encoded(&person), encoded(&topic))).page;
+    let listed = memo(move || {
+        page.read()
+            .as_ref()
+            .and_then(|page| page.conversations.first().cloned())
+            .unwrap_or_default()
+    });
+    let sorted = sorted_topic(&topic);
+    let seat = Seat {
+        number: side.number,
+        person: StoredValue::new(person),
+        other,
+        read_by_other: memo(move || listed.read().read_by_other),
+        seen: RwSignal::new(0),
+        sorted_href: memo(move || side.with(&[("topic", sorted.as_deref())]).href()),
+    };
+    let convo = memo(move || topic.clone());
+    let failure = mark_seen(seat, convo, memo(move || listed.read().read));
+    view! { <OneConversation convo seat />{note("alarm small", failure.into())} }.into_any()
+}
+
+/// Marks the seen messages as read, one request at a time and until it succeeds. Returns the last failure.
+fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
+    let (failure, is_marking, marked) = (
+        RwSignal::new(String::new()),
+        RwSignal::new(false),
+        StoredValue::new(0),
+    );
+    Effect::new(move |_| {
+        let seen = seat.seen.get();
+        if seen <= read.get() {
+            marked.set_value(0);
+            return failure.set(String::new());
+        }
+        if is_marking.get() || seen == marked.get_value() {
+            return;
+        }
+        is_marking.set(true);
+        let (topic, person) = (topic.get(), seat.person.get_value());
+        spawn_local(async move {
+            if let Err(error) = mark_read(&topic, &person, seen).await {
+                failure.try_set(error.detail);
+                retry_pause().await;
+            } else {
+                marked.try_set_value(seen);
+            }
+            is_marking.try_set(false);
+        });
+    });
+    failure
+}

@@ -1,0 +1,137 @@
+// The Messages page: two people talk through a failover, with unread counts and read receipts.
+import type { Page } from '@playwright/test';
+import { ask } from '../fixtures/line.ts';
+import { expectGoodLooks } from '../fixtures/looks.ts';
+import { expect, test } from '../fixtures/test.ts';
+
+function seat(page: Page, name = 'First person') {
+  const root = page.getByRole('region', { name, exact: true });
+  const box = root.getByLabel('Message', { exact: true });
+  return {
+    root,
+    box,
+    rows: root.getByRole('list', { name: 'Conversations' }).getByRole('link'),
+    messages: root.getByRole('log').getByRole('listitem'),
+    async say(text: string) {
+      await box.fill(text);
+      await box.press('Enter');
+    },
+  };
+}
+
+test('two people talk side by side on five nodes, through a failover and an outage', async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/status of 503/);
+  await cluster.stopGateway('SIGTERM');
+  cluster.useFiveNodes();
+  await cluster.startGateway();
+  const leader = await cluster.startNodes();
+  await cluster.publish('dm:bob:eve', 'eve: <b>Lunch</b> at noon?');
+  const [bob, ada] = [seat(page), seat(page, 'Second person')];
+
+  await test.step('by keyboard', async () => {
+    await dashboard.open();
+    await page.keyboard.type('gm');
+    await page.getByLabel('Your name').focus();
+    await page.keyboard.type('bob\n');
+    await expect(page.getByLabel('Write to')).toBeFocused();
+    await expect(bob.rows).toHaveText([/eve .*<b>Lunch<\/b> at noon\? 1 unread/]);
+    await page.keyboard.type('ada\n');
+    await expect(bob.box).toBeFocused();
+    await page.keyboard.type('ada: is that you?\n');
+    await expect(bob.messages).toHaveText([/^bobada: is that you\?Lamport.*stored$/]);
+    await expect(bob.rows.first()).toHaveText(/you: ada: is that you\?\s*$/);
+    await page.getByRole('link', { name: 'two people side by side' }).press('Enter');
+    await expect(ada.rows).toHaveText([/bob .* 1 unread/]);
+    await ada.rows.press('Enter');
+    await expect(ada.box).toBeFocused();
+    await expect(bob.messages).toHaveText([/read$/]);
+    await expect(ada.rows).not.toContainText('unread');
+  });
+
+  await test.step('the leader is killed', async () => {
+    const kill = page.getByRole('button', { name: `kill ${leader}` });
+    for (const part of [kill, ada.box, bob.box]) await expect(part).toBeInViewport();
+    await kill.click();
+    await ada.say('Yes, and the leader is gone.');
+    await expect(ada.messages.nth(1)).toHaveText(/read$/, { timeout: 15_000 });
+    await page.reload();
+    await dashboard.expectLive();
+    await expect(bob.messages).toHaveText([/read$/, /^adaYes/]);
+    await expectGoodLooks(page, 'messages-pair');
+  });
+
+  await test.step('the cluster is out', async () => {
+    for (const id of cluster.ids) await fetch(`${cluster.url}/api/nodes/${id}/kill`, { method: 'POST' });
+    await bob.say('Anybody?');
+    await expect(bob.messages.last()).toContainText('pending');
+    await expect(bob.root).toContainText('this list is not current');
+    await expectGoodLooks(page, 'messages-out');
+    await bob.rows.last().click();
+    await expect(bob.messages).toHaveCount(0);
+    await cluster.startNodes();
+    await expect(ada.messages).toHaveCount(3, { timeout: 20_000 });
+    await bob.rows.filter({ hasText: 'Anybody?' }).click();
+    await expect(bob.messages).toHaveText([/read$/, /^adaYes/, /read$/]);
+  });
+
+  await bob.messages.last().getByRole('link', { name: /Lamport/ }).click();
+  await expect(page).toHaveURL(/timeline\/message.*offset=3/);
+  await page.keyboard.type('gm');
+  await expect(bob.root).toContainText('You are bob');
+});
+
+test('a reader scrolls back to the first message, and finds every conversation', async ({ cluster, dashboard, page }) => {
+  const port = cluster.port(await cluster.startNodes());
+  const lines = (count: number, line: (n: number) => string) => Array.from({ length: count }, (_, n) => `PUB ${line(n + 1)}\n`).join('');
+  await cluster.publish('dm:bob:Mary%2520Ann', 'bob: the other way round');
+  await ask(port, lines(19, (n) => `dm:bob:p${n} p${n}: hi`) + lines(620, (n) => `dm:Mary%20Ann:bob Mary Ann: line ${n}`) + 'QUIT', /bye/i);
+  const bob = seat(page);
+  const log = bob.root.getByRole('log');
+  await dashboard.open('/messages?as=bob&with=Mary+Ann');
+  await expect(bob.messages.last()).toBeInViewport();
+  await expect(bob.rows.first()).not.toContainText('unread');
+  await expectGoodLooks(page, 'messages');
+  for (const first of [571, 471, 371, 271, 171, 71]) {
+    await log.evaluate((list) => list.scrollTo(0, 0));
+    await expect(bob.messages).toHaveCount(Math.min(721 - first, 620));
+    await expect(log.locator(`[data-offset="${first}"]`)).toBeInViewport();
+  }
+  await expect(log.getByRole('button')).toBeHidden();
+  await cluster.publish('dm:Mary%2520Ann:bob', 'Mary Ann: unseen');
+  await expect(bob.messages).toHaveCount(621);
+  await expect(bob.rows.first()).toContainText('1 unread');
+  await log.press('End');
+  await expect(bob.rows.first()).not.toContainText('unread');
+
+  await page.getByRole('link', { name: 'older conversations' }).click();
+  await bob.rows.filter({ hasText: 'the other way round' }).click();
+  await expect(bob.messages).toHaveCount(1);
+  await expect(bob.box).toHaveCount(0);
+  await bob.root.getByRole('link', { name: 'dm:Mary%20Ann:bob' }).click();
+  await expect(bob.messages.last()).toContainText('unseen');
+});
+
+test('the role look sees who has unread messages, and no text', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await cluster.publish('dm:ada:bob', 'ada: our secret');
+  const url = cluster.url.replace('127.0.0.1', 'wiber.localhost');
+  await cluster.stopGateway('SIGKILL');
+  await cluster.startGateway(['--bind', '127.0.0.1', '--public-url', url]);
+  await page.goto(`${url}/?token=${cluster.token('look')}`);
+  await dashboard.open(`${url}/messages?as=bob&with=ada`);
+  await ask(cluster.port('n1'), 'PUB dm:ada:bob ada: our secret', /./);
+  await expect(seat(page).rows).toHaveText(['ada 2 unread']);
+  await expect(page.getByText('Messages are hidden')).toBeVisible();
+  expect(await page.content()).not.toContain('our secret');
+  await expectGoodLooks(page, 'messages-look');
+});
+
+test('opening another conversation on the first page keeps the sender', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await dashboard.open();
+  await page.getByLabel('Sender').fill('bob');
+  await page.getByLabel('other conversation').fill('dm:bob:alice');
+  await page.keyboard.press('Enter');
+  await page.getByRole('link', { name: 'dm:alice:bob' }).click();
+  await expect((await dashboard.send('hello')).locator('.from')).toHaveText('bob');
+});
