@@ -22,6 +22,7 @@ pub mod labels;
 pub mod lanes;
 pub mod marks;
 pub mod notes;
+pub mod numbering;
 pub mod pace;
 pub mod scale;
 pub mod scene;
@@ -82,7 +83,7 @@ pub fn TimelinePage() -> impl IntoView {
                 <a class="btn" href=prefixed("/timeline/election")>"Replay an election"</a>
             </div>
             <p class="gloss">
-                "One lane for each node; time runs to the right. An arrow is one message, as its sender and its receiver recorded it."
+                "One lane for each node; time runs to the right. An arrow is one message, such as a Raft vote or append, as its sender and its receiver recorded it."
             </p>
         </div>
         {timeline(state, view! { <h2 id="timeline" class="vh">"Timeline"</h2> }.into_any())}

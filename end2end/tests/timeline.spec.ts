@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs';
 import type { Page } from '@playwright/test';
 import { Trace, type TraceEvent } from '../fixtures/admin.ts';
+import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { Publisher } from '../fixtures/publisher.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -89,7 +90,7 @@ test('zoom, filters and the selection are in the URL, and the diagram exports', 
   await expect.poll(() => arrows.count()).toBeLessThan(before);
   await choose(page, 'nodes', 'n3');
   await choose(page, 'show', 'flush');
-  await expect(page).toHaveURL(/zoom=200&hide=flush,heartbeats&without=n3/);
+  await expect(page).toHaveURL(/zoom=200&hide=flush,reads,heartbeats&without=n3/);
   await expect(page.locator('[data-from=n3], [data-to=n3], .image .flush')).toHaveCount(0);
   for (let n = 0; n < 3; n++) await page.goBack();
   await expect(arrows).toHaveCount(before);
@@ -137,6 +138,14 @@ test('an election stays reachable under load, and a restart explains its jump', 
   await expect(page.locator('.election-marks i')).toHaveCount(2);
   await page.request.post(`/api/nodes/${leader}/start`, { failOnStatusCode: true });
   await expect(page.locator('.oddities')).toContainText(`jumps because ${leader} restarted`);
+  await dashboard.pause();
+  await expect(page.locator('.image')).toContainText(/t counts from.*after the jump, from\s*16,7\d\d,000/);
+  const ticks = await page.locator('.image .axis-number').allTextContents();
+  expect(ticks.join(' ')).toMatch(/^(\+(\d,)?\d+\s*){3,}$/);
+  const numbers = ticks.map((tick) => Number(tick.replace(',', '')));
+  expect(numbers).toEqual([...numbers].sort((a, b) => a - b));
+  await expectGoodLooks(page, 'timeline-jump');
+  await dashboard.press('go live');
 
   // These messages push the election out of the live view's trace.
   const publisher = new Publisher(cluster.url, 'load');
@@ -159,6 +168,18 @@ test('an election stays reachable under load, and a restart explains its jump', 
   await expect(page.locator('canvas')).toBeVisible();
   await choose(page, 'show', 'heartbeats');
   await expect(page.locator('.shown')).toContainText('Sampled: at least');
+});
+
+test('reads leave a message on the timeline, and are shown on request', async ({ cluster, dashboard, page }) => {
+  const leader = await cluster.startNodes();
+  const follower = cluster.port(cluster.ids.find((id) => id !== leader)!);
+  await dashboard.open('/timeline');
+  await cluster.publish('lobby', 'stay');
+  for (let n = 0; n < 40; n++) await ask(follower, 'READ lobby --last 1 --strong', /^OK/);
+  await choose(page, 'show', 'reads');
+  await expect.poll(() => exported(page, 'JSON')).toMatch(/^(?!.*lobby).*read_index/s);
+  await dashboard.open('/timeline');
+  await expect.poll(() => exported(page, 'JSON')).toMatch(/^(?!.*read_index).*lobby/s);
 });
 
 test('the slider leads back to the live view from a pause at its right end', async ({ cluster, dashboard, page }) => {

@@ -75,7 +75,8 @@ impl Default for Address {
 impl Address {
     /// Reads the address from the URL's decoded parameters.
     pub fn parse(get: &dyn Fn(&str) -> Option<String>) -> Self {
-        let layers = get("hide").unwrap_or_else(|| Layer::Heartbeat.name().to_owned());
+        let layers =
+            get("hide").unwrap_or_else(|| [Layer::Read, Layer::Heartbeat].map(Layer::name).join(","));
         let zoom = get("zoom").and_then(|zoom| zoom.parse().ok());
         Self {
             axis: get("axis")

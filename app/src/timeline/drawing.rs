@@ -21,6 +21,7 @@ use super::{
     labels::{LabelLayout, Rect},
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
+    numbering::Numbering,
     scale::{Places, Scale},
     tell::role_in,
     trace::{EventId, Relation, Trace},
@@ -163,9 +164,11 @@ impl Drawing<'_> {
         for arrow in &arrows {
             layout.add_line(arrow.line);
         }
-        let mut labels = writing::notes(&mut layout, &spots, names);
+        let numbering = Numbering::of(self.trace.events.iter().map(|event| event.lamport));
+        let mut labels = writing::bases(&mut layout, &spots, &numbering, real(last_y + 38));
+        labels.extend(writing::notes(&mut layout, &spots, names));
         if self.address.zoom >= 100 {
-            labels.extend(writing::arrow_words(&mut layout, &arrows));
+            labels.extend(writing::arrow_words(&mut layout, &arrows, &numbering));
         }
         Figure {
             width: self.width,
@@ -179,7 +182,8 @@ impl Drawing<'_> {
             hops: self.hops(),
             stubs: self.stubs(),
             marks: self.marks(),
-            ticks: writing::ticks(&self.places, self.address.axis, self.width),
+            ticks: writing::ticks(&self.places, self.address.axis, self.width, &numbering),
+            numbering,
             labels,
             spots,
             arrows,

@@ -367,3 +367,15 @@ impl writing::Label {
         }
     }
 }
+
+#[test]
+fn reads_do_not_push_a_message_out_of_the_diagram() {
+    let mut sample = Sample::default();
+    sample.publish("n1", "n2", 9);
+    let before = drawn(&sample.events(), &Address::default());
+    for _ in 0..50 {
+        sample.wait_us(8_000_000);
+        sample.rpc("n1", "n2", RpcKind::ReadIndex);
+    }
+    assert_eq!(drawn(&sample.events(), &Address::default()).arrows, before.arrows);
+}

@@ -7,6 +7,7 @@ use super::{
     labels::Line,
     lanes::{LaneState, Stretch},
     marks::Mark,
+    numbering::Numbering,
     trace::{EventId, Relation},
     writing::Label,
 };
@@ -137,6 +138,7 @@ pub struct Figure {
     pub marks: Vec<Marks>,
     pub labels: Vec<Label>,
     pub ticks: Vec<Tick>,
+    pub numbering: Numbering,
     /// The drawn events, ordered by cluster time.
     pub spots: Vec<Spot>,
     /// The selected event, if it is known. It may be outside the diagram.

@@ -15,17 +15,19 @@ pub enum Layer {
     Commit,
     Apply,
     Vote,
+    Read,
     Heartbeat,
 }
 
 impl Layer {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Client,
         Self::Append,
         Self::Flush,
         Self::Commit,
         Self::Apply,
         Self::Vote,
+        Self::Read,
         Self::Heartbeat,
     ];
 
@@ -37,6 +39,7 @@ impl Layer {
             Self::Commit => "commit",
             Self::Apply => "apply",
             Self::Vote => "vote",
+            Self::Read => "reads",
             Self::Heartbeat => "heartbeats",
         }
     }
@@ -53,7 +56,8 @@ impl Layer {
             EventKind::Send | EventKind::Receive => match event.rpc.as_ref()?.kind {
                 RpcKind::Vote | RpcKind::PreVote => Some(Self::Vote),
                 RpcKind::Append | RpcKind::Snapshot => Some(Self::Append),
-                RpcKind::Forward | RpcKind::ReadIndex => Some(Self::Client),
+                RpcKind::Forward => Some(Self::Client),
+                RpcKind::ReadIndex => Some(Self::Read),
                 _ => is_beat(event).then_some(Self::Heartbeat),
             },
             EventKind::Role | EventKind::Fault => None,

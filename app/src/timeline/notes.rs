@@ -95,6 +95,18 @@ pub fn caption(state: State) -> String {
         span(last.corrected_us - first.corrected_us),
         state.live().time_of_day(first.corrected_us / 1_000)
     )];
+    if figure.numbering.is_relative() {
+        let bases: Vec<String> = figure
+            .numbering
+            .0
+            .iter()
+            .map(|base| grouped(base.value))
+            .collect();
+        sentences.push(format!(
+            "Lamport times count from {}.",
+            bases.join(", then from ")
+        ));
+    }
     if !address.filter.topic.is_empty() {
         sentences.push(format!("Only the topic {}.", address.filter.topic));
     }
@@ -160,7 +172,7 @@ pub fn legend() -> AnyView {
             &[Word::Leader, Word::Follower, Word::Candidate],
         ),
         explained_text(
-            "The numbers after t= are the [Lamport times] of an arrow’s two ends, and no log indexes.",
+            "The numbers after t= are the [Lamport times] of an arrow’s two ends, and no log indexes. With a plus sign, they count from the base above the axis.",
             &[Word::Lamport],
         ),
         explained_text(
@@ -171,7 +183,7 @@ pub fn legend() -> AnyView {
             "A hatched band skips [heartbeats] and other events that are not drawn.",
             &[Word::Heartbeat],
         ),
-        "With “read?”, a follower asks how far the log is committed. The “read index” is the answer."
+        "With “read?”, a follower asks how far the log is committed. The “read index” is the answer. This page reads, too, so reads are hidden at first."
             .into_any(),
         "Clients record no events, so their ends stand next to the node’s event.".into_any(),
     ];

@@ -21,7 +21,7 @@ const WIDE_FOLD_US: i64 = 1_000_000;
 /// On the Lamport axis, a gap of at least this many ticks is drawn as a band.
 const FOLD_AFTER_TICKS: i64 = 16;
 /// A gap of at least this many ticks is a jump. Ten minutes of heartbeats stay below it.
-const JUMP_TICKS: i64 = 100_000;
+pub const JUMP_TICKS: i64 = 100_000;
 
 /// The kind of time by which the diagram orders events from left to right.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -165,16 +165,6 @@ pub fn span(us: i64) -> String {
     }
 }
 
-/// Formats a Lamport time for the label of an arrow. If the time is 100,000 or higher, writes only its last three
-/// digits.
-pub fn short_lamport(lamport: u64) -> String {
-    if lamport < 100_000 {
-        grouped(lamport)
-    } else {
-        format!("{:03}", lamport % 1_000)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::{super::sample::*, *};

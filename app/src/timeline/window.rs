@@ -5,7 +5,10 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use wiber_api::{sort::sort_by_key, view::is_beat};
+use wiber_api::{
+    sort::sort_by_key,
+    view::{is_beat, is_read},
+};
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
@@ -46,7 +49,7 @@ pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let mut events = by_time(arrived.iter().collect());
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
-        .filter(|event| !is_beat(event));
+        .filter(|event| !is_beat(event) && !is_read(event));
     // Events far after the newest arrival stem from a false clock that was not corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us

@@ -12,8 +12,9 @@ use wiber_protocol::{
 use super::{
     figure::{DrawnArrow, Spot, Tick},
     labels::{Candidate, LabelLayout, Rect},
+    numbering::Numbering,
     scale::{Axis, Places},
-    tell::{role_in, short_lamport, with_node_names},
+    tell::{role_in, with_node_names},
 };
 
 /// The average width of a character in the serif italic font at 13 px, in pixels.
@@ -96,7 +97,7 @@ fn write(
 
 /// Labels the arrows with words and Lamport times, as far as there is room. The most important arrows are labelled
 /// first.
-pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label> {
+pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &Numbering) -> Vec<Label> {
     let asks = |arrow: &DrawnArrow| matches!(arrow.kind, "vote" | "pre_vote");
     let rank = |arrow: &DrawnArrow| match arrow.kind {
         "vote" | "pre_vote" | "transfer" | "join" => 0,
@@ -110,8 +111,8 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
         .into_iter()
         .filter_map(|arrow| {
             let (sent, received) = (
-                short_lamport(arrow.send_lamport),
-                short_lamport(arrow.receive_lamport),
+                numbering.text(arrow.send_lamport),
+                numbering.text(arrow.receive_lamport),
             );
             let wordings = [
                 (arrow.word.to_owned(), format!("t={sent}→{received}")),
@@ -146,6 +147,37 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
                 number,
                 style,
                 faint,
+            })
+        })
+        .collect()
+}
+
+/// Names each base of the Lamport times at the height `top`, near the first event that counts from that base.
+pub fn bases(layout: &mut LabelLayout, spots: &[Spot], numbering: &Numbering, top: f64) -> Vec<Label> {
+    let shown = numbering.0.iter().enumerate().filter(|_| numbering.is_relative());
+    shown
+        .filter_map(|(place, base)| {
+            let first = spots.iter().find(|spot| spot.event.lamport == base.first)?;
+            let (word, left) = if place == 0 {
+                ("t counts from", 2.0)
+            } else {
+                ("after the jump, from", first.x)
+            };
+            let wordings = [(word.to_owned(), grouped(base.value))];
+            let places = |width: f64| {
+                let rows = [top, top - LINE_HEIGHT - 4.0].into_iter();
+                rows.flat_map(|y| [0.0, 0.5, 1.0].map(|share| (left - share * width, y)))
+                    .collect()
+            };
+            let (x, y, _) = write(layout, &wordings, places)?;
+            let [(word, number)] = wordings;
+            Some(Label {
+                x,
+                y,
+                word,
+                number,
+                style: LabelStyle::Note,
+                faint: false,
             })
         })
         .collect()
@@ -228,8 +260,11 @@ fn note_text(event: &TraceEvent, names: &[(String, String)]) -> Option<String> {
 }
 
 /// Returns the numbers below the axis, as many as fit into a diagram that ends at `right`.
-pub fn ticks(places: &Places<'_>, axis: Axis, right: i64) -> Vec<Tick> {
-    let longest = places.columns.last().map(|column| tick_text(column.0, axis));
+pub fn ticks(places: &Places<'_>, axis: Axis, right: i64, numbering: &Numbering) -> Vec<Tick> {
+    let longest = places
+        .columns
+        .last()
+        .map(|column| tick_text(column.0, axis, numbering));
     let half = width("", &longest.unwrap_or_default()) / 2.0;
     let mut free_from = 0.0;
     let mut ticks = Vec::new();
@@ -238,18 +273,18 @@ pub fn ticks(places: &Places<'_>, axis: Axis, right: i64) -> Vec<Tick> {
             free_from = real(x) + half + TICK_SPACE_PX;
             ticks.push(Tick {
                 x,
-                text: tick_text(value, axis),
+                text: tick_text(value, axis, numbering),
             });
         }
     }
     ticks
 }
 
-/// Formats a number below the axis. A Lamport time is written in full. A clock time is written as the seconds within
+/// Formats a number below the axis. A Lamport time counts from its base. A clock time is written as the seconds within
 /// its minute, with four decimals.
-fn tick_text(value: i64, axis: Axis) -> String {
+fn tick_text(value: i64, axis: Axis, numbering: &Numbering) -> String {
     match axis {
-        Axis::Lamport => grouped(value.unsigned_abs()),
+        Axis::Lamport => numbering.text(value.unsigned_abs()),
         Axis::Corrected | Axis::Raw => {
             let us = value.rem_euclid(60_000_000);
             format!("{:02}.{:04}", us / 1_000_000, us % 1_000_000 / 100)
@@ -263,7 +298,11 @@ mod tests {
 
     #[test]
     fn a_time_on_the_axis_has_four_decimals() {
-        assert_eq!(tick_text(1_729_459_216_204_480, Axis::Corrected), "16.2044");
-        assert_eq!(tick_text(94_561_025, Axis::Lamport), "94,561,025");
+        let numbering = Numbering::of([94_561_025]);
+        assert_eq!(
+            tick_text(1_729_459_216_204_480, Axis::Corrected, &numbering),
+            "16.2044"
+        );
+        assert_eq!(tick_text(94_561_025, Axis::Lamport, &numbering), "+25");
     }
 }

@@ -41,7 +41,8 @@ enum Class {
     Change,
     /// An RPC message of an election. A minority repeats these for as long as it has no leader.
     Ballot,
-    Heartbeat,
+    /// A heartbeat, or the request of a read.
+    Routine,
     Traffic,
 }
 
@@ -74,7 +75,7 @@ impl Source {
             (EventKind::Append, _) if is_first(&mut self.append_term) => Class::Change,
             (EventKind::Commit, _) if is_first(&mut self.commit_term) => Class::Change,
             (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer)) => Class::Ballot,
-            (_, Some(RpcKind::Heartbeat)) => Class::Heartbeat,
+            (_, Some(RpcKind::Heartbeat | RpcKind::ReadIndex)) => Class::Routine,
             _ => Class::Traffic,
         }
     }
@@ -184,7 +185,7 @@ impl Archive {
             Class::Change => (&mut self.changes, RARE_EVENTS),
             Class::Ballot => (&mut self.ballots, RARE_EVENTS),
             Class::Traffic if self.fits_window(&kept) => (&mut self.thinned, THINNED_EVENTS),
-            Class::Traffic | Class::Heartbeat => {
+            Class::Traffic | Class::Routine => {
                 self.thinned_before_us = Some(kept.at_us);
                 return;
             }

@@ -1,6 +1,9 @@
 //! Gives each gap in the axis its size and its reason.
 
-use wiber_api::{view::is_beat, words::compact};
+use wiber_api::{
+    view::{is_beat, is_read},
+    words::compact,
+};
 
 use super::{
     super::{
@@ -75,13 +78,21 @@ impl Drawing<'_> {
         let (left, last_us) = (self.places.columns.last()?.1, self.period_us.1);
         let is_quiet = self.known.last()?.corrected_us - last_us >= QUIET_US;
         let if_wide = |text: &str| if self.width - left >= FOLD_PX { text } else { "" }.to_owned();
-        (self.is_at_end && is_quiet && self.has_only_heartbeats(last_us, i64::MAX)).then(|| Band {
-            left,
-            right: self.width,
-            size: if_wide("then only"),
-            reason: if_wide("heartbeats"),
-            has_heartbeats: true,
-        })
+        let later = between(self.known, (last_us + 1, i64::MAX));
+        let size = if later.iter().any(|event| is_read(event)) {
+            "then reads,"
+        } else {
+            "then only"
+        };
+        (self.is_at_end && is_quiet && later.iter().all(|event| is_beat(event) || is_read(event))).then(
+            || Band {
+                left,
+                right: self.width,
+                size: if_wide(size),
+                reason: if_wide("heartbeats"),
+                has_heartbeats: true,
+            },
+        )
     }
 
     fn has_only_heartbeats(&self, after_us: i64, before_us: i64) -> bool {

@@ -1,0 +1,74 @@
+//! Turns the Lamport times of one diagram into small numbers that keep their order. Pure.
+//!
+//! A number is a Lamport time less a *base*. A restart skips millions of times, so a new base follows each jump. That
+//! base lets the numbers go on rising from where they were.
+
+use wiber_api::words::grouped;
+
+use super::scale::JUMP_TICKS;
+
+/// Bases are multiples of this. So they rarely change, and a number ends in the same digits as its Lamport time.
+const ROUND: u64 = 1_000;
+
+/// The base of the Lamport times from `first` up to the next jump.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Base {
+    pub first: u64,
+    pub value: u64,
+}
+
+/// The bases of a diagram, in rising order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Numbering(pub Vec<Base>);
+
+impl Numbering {
+    /// `times` must be in rising order.
+    pub fn of(times: impl IntoIterator<Item = u64>) -> Self {
+        let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
+        for first in times {
+            if bases.is_empty() || first - previous >= JUMP_TICKS.unsigned_abs() {
+                let used = bases.last().map_or(0, |base| previous - base.value + 1);
+                bases.push(Base {
+                    first,
+                    value: (first - used) / ROUND * ROUND,
+                });
+            }
+            previous = first;
+        }
+        Self(bases)
+    }
+
+    /// Returns whether any number differs from its Lamport time.
+    pub fn is_relative(&self) -> bool {
+        self.0.iter().any(|base| base.value > 0)
+    }
+
+    /// Returns the number for a Lamport time of the diagram. A plus sign says that it counts from a base.
+    pub fn text(&self, lamport: u64) -> String {
+        match self.0.iter().rfind(|base| base.first <= lamport) {
+            Some(base) if self.is_relative() => format!("+{}", grouped(lamport - base.value)),
+            _ => grouped(lamport),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(times: &[u64], expected: &str) {
+        let numbering = Numbering::of(times.iter().copied());
+        let texts: Vec<String> = times.iter().map(|time| numbering.text(*time)).collect();
+        assert_eq!(texts.join(" "), expected);
+    }
+
+    #[test]
+    fn numbers_are_small_and_rise_across_thousands_and_restarts() {
+        check(&[3, 1_200], "3 1,200");
+        check(&[16_788_774, 16_789_086, 16_789_689], "+774 +1,086 +1,689");
+        check(
+            &[217, 16_777_217, 16_777_220, 33_554_433],
+            "+217 +1,217 +1,220 +1,433",
+        );
+    }
+}
