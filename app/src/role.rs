@@ -5,7 +5,7 @@ use wiber_api::role::UserRole;
 
 use crate::prefix::prefixed;
 
-/// A context: whether `wiber up` has started the gateway, so that its cluster is for trying things.
+/// A context: whether `wiber up` or `./dev run` has started the gateway, so that its cluster is for trying things.
 #[derive(Clone, Copy)]
 pub struct IsPlayground(pub bool);
 

@@ -17,6 +17,7 @@ test('everything in the README works after ./dev run', async ({ cluster, dashboa
   await cluster.stopGateway('SIGTERM');
   await cluster.startGateway([], [join(ROOT, 'dev'), 'run']);
   await surviveAKill(dashboard);
+  expect(await (await request.get('/api/faults')).json()).toMatchObject({ can_allow: true });
 
   for (const folder of ['node', 'target']) symlinkSync(join(ROOT, folder), join(cluster.folder, folder));
   const env = { ...process.env, WIBER_ADDR: cluster.ports.nodes.map((port) => `127.0.0.1:${port}`).join(',') };

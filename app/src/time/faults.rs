@@ -33,7 +33,7 @@ pub fn ClockFaults(facts: TimeFacts) -> impl IntoView {
             </div>
             <div class="set faults">
                 <p class="nothing" hidden=derived(move || !is_none.get())>
-                    "Clock faults can be injected if the nodes were started with "
+                    "To set a clock wrong, "<a href=prefixed("/faults")>"switch faults on"</a>", or start with "
                     <code class="nw">"./dev run --allow-faults"</code>
                 </p>
                 {each_name(allowing, |id| view! { <FaultForm id /> }.into_any())}

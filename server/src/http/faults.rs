@@ -30,7 +30,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Cluster)
         .for_operate("POST /api/faults/allow", allow)
         .summary("allow_faults", "Switch faults on")
-        .details("Only under `wiber up`, and from its machine. They stay on until it ends.")
+        .details("Only under `wiber up` or `./dev run`, and from its machine. They stay on until it ends.")
         .errors(&[400])
         .for_look("GET /api/faults", list)
         .summary("list_faults", "List the injected faults")
@@ -94,7 +94,7 @@ async fn allow(
             } else {
                 StatusCode::BAD_REQUEST
             },
-            "Faults can be switched on only under `wiber up`, from its machine. Start with --allow-faults.",
+            "Faults can be switched on only under `wiber up` or `./dev run`, from its machine. Start with --allow-faults.",
         )
     };
     gateway
