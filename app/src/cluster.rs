@@ -1,5 +1,6 @@
 //! The parts of the Cluster page. Other pages show some of them, too.
 
+pub mod badge;
 pub mod consequence;
 pub mod controls;
 pub mod event_list;

@@ -7,7 +7,10 @@ mod dock;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
-use wiber_api::{view::NodeView, words::bytes};
+use wiber_api::{
+    view::{NodeView, is_unstarted},
+    words::bytes,
+};
 
 use self::dock::dock;
 use crate::{
@@ -31,7 +34,9 @@ use crate::{
 
 #[component]
 pub fn ClusterPage() -> impl IntoView {
-    let facts = Facts::of(use_live());
+    let live = use_live();
+    let facts = Facts::of(live);
+    let unstarted = memo(move || is_unstarted(&live.nodes()));
     provide_context(OpenConversation::default());
     let query = use_query_map();
     let on_tour = memo(move || query.with(|query| query.get_str("tour").is_some()));
@@ -42,7 +47,7 @@ pub fn ClusterPage() -> impl IntoView {
     });
     view! {
         <Title text=crate::ui::title_text(move || title.get()) />
-        <div class="cluster-page" class:on-tour=on_tour>
+        <div class="cluster-page" class:on-tour=on_tour class:unstarted=unstarted>
             <div class="cluster-stage">
                 <Lede facts />
                 {attention::attention()}
@@ -79,7 +84,7 @@ fn TheLog(facts: Facts) -> impl IntoView {
     view! {
         <section class="the-log" aria-labelledby="the-log">
             <div class="title">
-                <h2 id="the-log">"The log"</h2>
+                <h2 id="the-log">"The Raft log"</h2>
                 {how_to_read(facts.axis)}
             </div>
             <div class="set figure" class:hurried=move || facts.moves_too_fast.get()>

@@ -4,12 +4,15 @@ mod arrows;
 mod diagram;
 mod forecast;
 mod lede;
+mod logs;
 mod model;
 mod panel;
+mod partition;
 mod playback;
 mod saved;
 mod scenario_list;
 mod scenarios;
+mod sides;
 mod studio;
 #[cfg(test)]
 mod tests;
@@ -37,8 +40,9 @@ pub fn FaultsPage() -> impl IntoView {
                     {move || if is_allowed.get() { (stage(studio), scenario_list::scenarios(studio)).into_any() } else { how_to_allow(studio) }}
                 </div>
                 <div>
-                    <Invariants report />
+                    {logs::logs()}
                     <EventList />
+                    <Invariants report />
                 </div>
             </div>
         </div>
@@ -48,6 +52,7 @@ pub fn FaultsPage() -> impl IntoView {
 
 fn stage(studio: Studio) -> AnyView {
     let body = view! {
+        {partition::partition(studio)}
         <div class="fault-stage">{diagram::diagram(studio)}{panel::panel(studio)}</div>
         {playback::playback(studio)}
     };
@@ -61,12 +66,12 @@ fn stage(studio: Studio) -> AnyView {
 
 fn how_to_allow(studio: Studio) -> AnyView {
     let allowing = crate::ui::parts::Operation::default();
-    let can_allow = move || studio.report.read(|report| report.can_allow);
+    let can_allow = move || !studio.is_locked() && studio.report.read(|report| report.can_allow);
     let allow = move |_| {
         allowing.start(async {
             crate::rest::send::<serde::de::IgnoredAny>("POST", "/api/faults/allow", None)
                 .await
-                .map(|_| String::new())
+                .map(|_| "Faults are on, also for nodes that start later.".to_owned())
         });
     };
     let body = view! {
@@ -74,14 +79,13 @@ fn how_to_allow(studio: Studio) -> AnyView {
             <p hidden=move || !studio.model.read().running.is_empty()>
                 "No node is running. "<a href=prefixed("/")>"Start the cluster"</a>" first."
             </p>
-            <p>
-                "Here you can cut and delay links, lose packets, slow a disk, set a clock wrong and freeze a node. \
-                 To allow this from the start, use one of:"
-            </p>
-            <pre><code>"wiber up --allow-faults\n./dev run --allow-faults"</code></pre>
+            <p>"Here you can partition the cluster, delay links, lose packets, slow a disk, set a clock wrong and freeze a node."</p>
+            <p hidden=move || !can_allow()>"These faults hit the real nodes and their clients, so confirm once that this cluster may be broken."</p>
             <p hidden=move || !can_allow()>
-                <button class="btn needs-wasm" on:click=allow>"Switch faults on"</button>" "{allowing.note()}
+                <button class="btn primary needs-wasm" on:click=allow>"Switch faults on"</button>" "{allowing.note()}
             </p>
+            <p>"To allow faults from the start, use one of:"</p>
+            <pre><code>"wiber up --allow-faults\n./dev run --allow-faults"</code></pre>
             <p class="q">"No fault needs root, and each ends with its node’s process. The invariants are checked either way."</p>
         </div>
     };

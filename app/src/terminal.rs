@@ -17,6 +17,7 @@ use leptos_meta::Title;
 
 use self::settings::Settings;
 use crate::{
+    cluster::facts::Facts,
     live::use_live,
     reactive::{each_name, memo},
 };
@@ -47,7 +48,7 @@ pub fn terminal_of(id: String) -> AnyView {
 }
 
 fn terminals(title: &'static str, ids: Memo<Vec<String>>) -> AnyView {
-    let settings = Settings::from_url();
+    let (settings, facts) = (Settings::from_url(), Facts::of(use_live()));
     let is_full = memo(move || ids.read().contains(&settings.full.get()));
     Effect::new(move |_| {
         if is_full.get() {
@@ -67,7 +68,7 @@ fn terminals(title: &'static str, ids: Memo<Vec<String>>) -> AnyView {
                 <p>"A search shows only the matching lines."</p>
                 {settings.controls()}
             </div>
-            <div class="terms" class:wraps=settings.wraps>{each_name(ids, move |id| screen::terminal(&id, settings))}</div>
+            <div class="terms" class:wraps=settings.wraps>{each_name(ids, move |id| screen::terminal(&id, settings, facts))}</div>
             <noscript>
                 <p class="nothing">
                     "The live console needs WebAssembly. Each node also writes its output to "

@@ -37,7 +37,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
 
   await test.step('the first page leads to an empty list that says how to begin', async () => {
     await dashboard.open();
-    await enter('link', 'No queue yet');
+    await enter('link', 'Queues');
     await expect(region('Your first queue')).toContainText('wiber jobs add');
   });
 

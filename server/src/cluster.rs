@@ -169,6 +169,11 @@ impl Cluster {
         self.update(|builder| builder.refuse_start(node, reason));
     }
 
+    /// Notes that the node is not expected to run before a person starts it.
+    pub(crate) fn begin_idle(&self, node: usize) {
+        self.update(|builder| builder.begin_idle(node));
+    }
+
     /// Returns a receiver of the clusters that the connected nodes belong to.
     pub(crate) fn ids(&self) -> watch::Receiver<BTreeSet<ClusterId>> {
         self.inner.cluster_ids.subscribe()

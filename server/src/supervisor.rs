@@ -78,9 +78,12 @@ impl Supervisor {
             Arc::new(Slot::new(spec.clone(), lock, true))
         };
         let slots: Vec<_> = config.nodes.iter().map(slot).collect();
+        let is_playground = std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some();
         for (index, slot) in slots.iter().enumerate() {
             if let Some(reason) = slot.start_refusal() {
                 cluster.refuse_start(index, Some(format!("{reason}.")));
+            } else if is_playground || !slot.lock.exists() {
+                cluster.begin_idle(index);
             }
         }
         let closing = watch::channel(false).0;

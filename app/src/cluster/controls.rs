@@ -31,6 +31,17 @@ const FORBIDDEN: &str = "This needs the role operate.";
 
 #[component]
 pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts) -> impl IntoView {
+    controls(id, node, facts, BUTTONS, "Control")
+}
+
+/// Renders one button for each of `buttons`, which returns the action that it offers in the node's state.
+pub(super) fn controls(
+    id: StoredValue<String>,
+    node: Memo<NodeView>,
+    facts: Facts,
+    buttons: &[fn(&NodeView) -> NodeAction],
+    name: &str,
+) -> AnyView {
     let asked = StoredValue::new(NodeAction::Start);
     let act = call(move || node_action(id.get_value(), asked.get_value()));
     let forbidden = !may(UserRole::Operate);
@@ -74,9 +85,9 @@ pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts)
         .into_any()
     };
     view! {
-        <form class="controls" method="post" action=prefixed(ActOnNode::url()) aria-label=move || format!("Control {}", id.get_value())>
+        <form class="controls" method="post" action=prefixed(ActOnNode::url()) aria-label=format!("{name} {}", id.get_value())>
             <input type="hidden" name="node" value=id.get_value() />
-            {BUTTONS.iter().copied().map(button).collect_view()}
+            {buttons.iter().copied().map(button).collect_view()}
             <ErrorNote error=derived(error) />
         </form>
     }

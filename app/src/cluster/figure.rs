@@ -4,6 +4,7 @@
 pub mod axis;
 pub mod bars;
 pub mod marks;
+mod terms;
 
 use std::fmt::Write;
 
@@ -12,12 +13,14 @@ use bars::{BAR_HEIGHT, EntryState};
 use leptos::prelude::*;
 use marks::{Mark, POSITIONS, Side};
 use wiber_api::{
+    log_match::{self, Entries},
     view::NodeView,
     words::{bytes, compact, counted, grouped, head_and_tail},
 };
 use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
+    markup::{Markup, shown},
     reactive::{derived, memo},
     ui::{
         glossary::{Word, explained_text},
@@ -50,7 +53,7 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
                 </span>
             </div>
             <div class="window">
-                <span class="axis-name">{format!("its last {} entries", axis::WINDOW)}</span>
+                <span class="axis-name">{format!("the last {} entries", axis::WINDOW)}</span>
                 <span
                     class="axis-commit"
                     class:absent=move || commit_x.get().is_none()
@@ -96,7 +99,12 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
         node.with(|node| formed(node).cloned())
             .map(|status| (axis, status))
     });
-    let label = memo(move || node.with(description));
+    let replaced = replaced(node);
+    let ribbon = memo(move || match &*drawn.read() {
+        Some((axis, status)) => terms::ribbon(axis, status, replaced.get()),
+        None => Markup::default(),
+    });
+    let label = memo(move || description(&node.read(), axis.read().as_ref()));
     let off_scale = memo(move || {
         let drawn = drawn.read();
         let (axis, status) = drawn.as_ref()?;
@@ -115,7 +123,8 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
                     style:--x=move || percent(commit_x.get().unwrap_or(0.0))
                 ></i>
                 <Bars drawn />
-                <MatchMarks drawn />
+                <div class="term-ribbon" inner_html=shown(move || ribbon.get())></div>
+                <UpperMarks drawn replaced />
                 <PositionMarks drawn />
                 <p class="off-scale" hidden=move || off_scale.get().is_none()>
                     {off_scale}
@@ -127,6 +136,19 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
 }
 
 type Drawn = Memo<Option<(Axis, NodeStatus)>>;
+
+/// Returns the entries that the node has last discarded while this figure was shown.
+fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
+    let seen = StoredValue::new((NodeStatus::default(), None));
+    memo(move || {
+        let status = node.read().status.clone()?;
+        let (before, entries) = &mut *seen.write_value();
+        *entries =
+            log_match::discarded(before, &status).or(entries.filter(|_| before.raft_id == status.raft_id));
+        *before = status;
+        *entries
+    })
+}
 
 /// Returns a part of the figure, which is empty while the node has no log.
 fn part<T: Default + PartialEq + Send + Sync + 'static>(
@@ -218,14 +240,17 @@ fn PositionMarks(drawn: Drawn) -> impl IntoView {
         .collect_view()
 }
 
-/// The labels for the match indexes of a leader's followers. Followers with the same match index share a label.
+/// The labels above the bars.
 #[component]
-fn MatchMarks(drawn: Drawn) -> impl IntoView {
-    let marks = part(drawn, marks::match_marks);
+fn UpperMarks(drawn: Drawn, replaced: Memo<Option<Entries>>) -> impl IntoView {
+    let marks = memo(move || match &*drawn.read() {
+        Some((axis, status)) => marks::upper_marks(axis, status, replaced.get()),
+        None => Vec::new(),
+    });
     // One element for each follower, so that none is created or removed while the match indexes move.
     let slots = memo(move || match &*drawn.read() {
         Some((_, status)) if status.role == Role::Leader => status.peers.len(),
-        _ => 0,
+        _ => 1,
     });
     move || {
         (0..slots.get())
@@ -270,15 +295,15 @@ fn MarkView(mark: Memo<Option<Mark>>, above: bool) -> impl IntoView {
 }
 
 fn off_scale_text(axis: &Axis, status: &NodeStatus) -> String {
-    let behind = axis.last.saturating_sub(status.last_log_index);
+    let behind = axis.reference.behind(status);
     format!(
-        "{} behind the longest log, not on this scale",
+        "{} behind, not on this scale",
         counted(behind, "entry", "entries")
     )
 }
 
 /// Describes the log figure as text, for screen readers.
-fn description(node: &NodeView) -> String {
+fn description(node: &NodeView, axis: Option<&Axis>) -> String {
     let Some(status) = formed(node) else {
         return format!("{} has no log yet", node.id);
     };
@@ -297,20 +322,32 @@ fn description(node: &NodeView) -> String {
             let _ = write!(text, ", match of {} {}", peer.id, grouped(index));
         }
     }
+    if let Some(run) = log_match::terms(status).last() {
+        let _ = write!(
+            text,
+            ", term {} from entry {}",
+            run.term,
+            grouped(run.first_index)
+        );
+    }
+    if let Some(entries) = axis.and_then(|axis| axis.reference.doomed(status)) {
+        let _ = write!(text, ", doomed from entry {}", grouped(entries.first_index));
+    }
     text
 }
 
 /// The text beside the figure's title that explains how to read the figure.
 pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
     let how = explained_text(
-        "Each bar is an [entry]. It is [flushed] to disk, [committed] once a [majority] has it, then [applied]. The \
-         [leader] tracks each follower’s [match].",
+        "Each bar is an [entry], above its term. It is [flushed] to disk, [committed] once a [majority] has it, then \
+         [applied]. The [Raft] [leader] tracks each follower’s [match].",
         &[
             Word::Entry,
             Word::Flush,
             Word::Commit,
             Word::Majority,
             Word::Applied,
+            Word::Raft,
             Word::Leader,
             Word::Match,
         ],

@@ -118,7 +118,7 @@ fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     let explanation = if known {
         "Every acknowledged message is on disk. Once the nodes run again, they elect a leader."
     } else {
-        "Once started, the nodes elect a leader and accept messages within about a second."
+        "Start the cluster, and watch the nodes elect a leader with Raft. They accept messages about a second later."
     };
     Headline::new(vec![clause], explanation)
 }
@@ -178,9 +178,12 @@ fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s
             alive_clause(summary),
         ],
         commit_rate: Some(if records_per_s > 0.0 {
-            format!("committing {}", per_second(records_per_s))
+            format!(
+                "committing {}",
+                per_second(records_per_s).replace('/', " messages/")
+            )
         } else {
-            "nothing to commit".to_owned()
+            "no new messages".to_owned()
         }),
         explanation,
     }

@@ -162,7 +162,7 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
     if let (Some(axis), Some(log), true) = (axis, formed(node), node.takes_part())
         && NodeState::of(node) != NodeState::Leader
     {
-        let behind = axis.last.saturating_sub(log.last_log_index);
+        let behind = axis.reference.behind(log);
         details.push(("behind", counted(behind, "entry", "entries")));
     }
     if node.live {
@@ -190,6 +190,7 @@ fn no_log_words(node: &NodeView) -> String {
                 node.id
             )
         }
+        NodeState::Stopped if node.began_idle => "Its log appears here once it runs.".to_owned(),
         _ => format!("No status from {} yet.", node.id),
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     role::may,
     ui::{
         addresses::addresses,
-        controls::{button, text},
+        controls::{button, is_empty, text},
         parts::{Operation, span, text_if},
         sheet::anchor,
     },
@@ -48,15 +48,10 @@ fn items(attention: &Attention) -> Markup {
     }
 }
 
-/// Returns the text of the link to the queues, and their state.
+/// Returns the text of the link to the queues, and their state. Both are empty without queues.
 fn queues(attention: &Attention) -> (String, Markup) {
     let Some(all) = attention.queues.filter(|all| all.count > 0) else {
-        let words = if attention.queues.is_some() {
-            "No queue yet"
-        } else {
-            "The queues"
-        };
-        return (words.to_owned(), Markup::default());
+        return Default::default();
     };
     let age = attention
         .age_ms
@@ -112,6 +107,7 @@ pub(super) fn attention() -> AnyView {
             },
         )
     };
+    let count = text(move || queues(&known.read()).0);
     let controls = vec![
         changing.note(),
         span("riddle", memo(move || riddle(&known.read()))),
@@ -134,8 +130,8 @@ pub(super) fn attention() -> AnyView {
     ];
     view! {
         <div class="to-do">
-            <p class="to-queues">
-                <a href=prefixed("/queues")>{text(move || queues(&known.read()).0)}</a>
+            <p class="to-queues" hidden=is_empty(count)>
+                <a href=prefixed("/queues")>{count}</a>
                 <span inner_html=shown(move || queues(&known.read()).1)></span>
             </p>
             {controls}

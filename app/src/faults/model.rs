@@ -89,6 +89,13 @@ impl Model {
         found.map_or(0, |fault| fault.amount)
     }
 
+    /// Returns the voters and the running learners.
+    pub(super) fn members(&self) -> impl Iterator<Item = &String> {
+        self.nodes
+            .iter()
+            .filter(|node| self.voters.contains(node) || self.running.contains(node))
+    }
+
     pub(super) fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }

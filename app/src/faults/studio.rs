@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use futures_util::future::try_join_all;
 use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
 use serde::de::IgnoredAny;
@@ -12,7 +13,7 @@ use wiber_api::{
 };
 use wiber_protocol::status::Fault;
 
-use super::model::Model;
+use super::{forecast, model::Model, scenarios::SECONDS, sides};
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
@@ -114,6 +115,37 @@ impl Studio {
                 heal().await?;
             }
             post("/api/faults/scenario", body).await
+        }));
+    }
+
+    /// Cuts `side` off from the other nodes, and then publishes, so that the logs show the effect. An empty side heals
+    /// all cuts.
+    pub(super) fn cut_off(self, side: &[String]) {
+        let mut model = self.model.get_untracked();
+        // The end of a running scenario would heal a part of the partition.
+        let heals_first = self
+            .playback
+            .get_untracked()
+            .is_some_and(|playback| playback.healed_after.is_none() && !playback.scenario.faults.is_empty());
+        if heals_first {
+            model.faults.clear();
+        }
+        let changes = sides::changes(&model, side);
+        let publishes = (!side.is_empty()).then(|| Scenario {
+            title: "Publishes after the partition".to_owned(),
+            watch: Some(forecast::of_publishing(&sides::after(&model, side))),
+            seconds: SECONDS,
+            faults: Vec::new(),
+        });
+        self.request(Box::pin(async move {
+            if heals_first {
+                heal().await?;
+            }
+            try_join_all(changes.iter().map(|fault| post("/api/faults", Body::json(fault)))).await?;
+            match publishes {
+                Some(scenario) => post("/api/faults/scenario", Body::json(&scenario)).await,
+                None => Ok(()),
+            }
         }));
     }
 

@@ -8,7 +8,7 @@ use wiber_protocol::status::{
 use super::{
     arrows, forecast,
     model::{Model, Outlook},
-    scenarios,
+    scenarios, sides,
 };
 
 /// Returns an intact cluster that n1 leads.
@@ -100,5 +100,23 @@ fn neighbours_in_the_diagram_leave_room_for_an_arrow() {
                 "{place} of {count}"
             );
         }
+    }
+}
+
+#[test]
+fn every_partition_is_offered_once_and_replaces_the_one_before() {
+    for size in 1..=7 {
+        let mut model = cluster(size);
+        let all = sides::smaller_sides(&model.nodes);
+        assert_eq!(all.len(), (1 << (size - 1)) - 1);
+        for side in &all {
+            model = sides::after(&model, side);
+            assert_eq!(model.faults.len(), 2 * side.len() * (size - side.len()));
+            assert_eq!(
+                all.iter().filter(|side| sides::is_cut_off(&model, side)).count(),
+                1
+            );
+        }
+        assert_eq!(sides::after(&model, &[]).faults, []);
     }
 }

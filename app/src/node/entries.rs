@@ -1,6 +1,9 @@
 //! Writes the rows of log entries and segments  as markup.
 
-use wiber_api::words::{bytes, counted, grouped, head_and_tail};
+use wiber_api::{
+    log_match::Entries,
+    words::{bytes, counted, grouped, head_and_tail},
+};
 use wiber_protocol::{
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, SegmentSummary, around},
     status::NodeStatus,
@@ -58,10 +61,18 @@ pub(super) fn extent(log: &LogPage, index: Option<u64>) -> String {
     }
 }
 
-pub(super) fn entry_row(id: &str, log: &LogPage, entry: &EntrySummary, selected: Option<u64>) -> Markup {
+/// `doomed` has the node's entries that the leader will replace.
+pub(super) fn entry_row(
+    id: &str,
+    log: &LogPage,
+    entry: &EntrySummary,
+    selected: Option<u64>,
+    doomed: Option<Entries>,
+) -> Markup {
     let (colour, fill, state) = match (entry.index <= log.commit_index, entry.index <= log.flushed_index) {
         (true, true) => ("committed", "on-disk", "committed"),
         (true, false) => ("committed", "", "on other disks"),
+        _ if doomed.is_some_and(|doomed| entry.index >= doomed.first_index) => ("alarm", "", "doomed"),
         (false, true) => ("follower", "on-disk", "only flushed"),
         (false, false) => ("follower", "", "in memory"),
     };

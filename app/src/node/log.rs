@@ -66,11 +66,16 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
             (None, None) => String::new(),
         }
     });
+    let doomed = memo(move || {
+        let node = node.read();
+        let status = node.status.as_ref().filter(|_| node.standing.takes_part())?;
+        page.facts.axis.read().as_ref()?.reference.doomed(status)
+    });
     let rows = memo(move || {
         log.with(|log| {
             log.entries
                 .iter()
-                .map(|entry| entry_row(&id.get(), log, entry, index.get()))
+                .map(|entry| entry_row(&id.get(), log, entry, index.get(), doomed.get()))
                 .collect()
         })
     });

@@ -21,7 +21,12 @@ pub(super) fn peers(page: Page) -> AnyView {
         node.with(|node| {
             let statuses = node.status.iter().filter(|_| node.live);
             statuses
-                .flat_map(|status| status.peers.iter().map(move |peer| row(status, peer)))
+                .flat_map(|status| {
+                    status
+                        .peers
+                        .iter()
+                        .map(move |peer| row(status, peer, node.deposed))
+                })
                 .collect::<Vec<_>>()
         })
     });
@@ -48,7 +53,7 @@ pub(super) fn peers(page: Page) -> AnyView {
     )
 }
 
-fn row(status: &NodeStatus, peer: &PeerStatus) -> Markup {
+fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
     let (class, contact) = match (peer.last_ack_ms, peer.suspicion) {
         (Some(ms), _) if status.is_silence(ms) => ("alarm", format!("silent for {}", age(ms))),
         _ if peer.is_suspected() => ("alarm", "suspected".to_owned()),
@@ -57,7 +62,9 @@ fn row(status: &NodeStatus, peer: &PeerStatus) -> Markup {
     };
     let round_trip_ms = round_trip_ms(status, peer).filter(|_| class != "alarm");
     let cells = [
+        // The peers of a deposed leader follow another log.
         peer.match_index
+            .filter(|_| !is_deposed)
             .map(|index| grouped(status.last_log_index.saturating_sub(index))),
         round_trip_ms.map(|ms| format!("{}{NBSP}ms", millis(ms))),
         peer.suspicion.map(|phi| {

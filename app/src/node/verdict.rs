@@ -3,6 +3,7 @@
 use wiber_api::{
     activity::ActivityReport,
     injected,
+    log_match::Reference,
     node_state::{ClusterSummary, Colour, NodeState},
     view::{NodeView, ProcessState, newest_members},
     words::{counted, duration, grouped, list, millis},
@@ -73,6 +74,9 @@ pub(super) fn headline(
             ),
         )
     };
+    if let Some(sentence) = divergence(status, nodes) {
+        explanation = format!("{explanation} {sentence}");
+    }
     if status.storage.repairs > 0 {
         let places = counted(status.storage.repairs, "damaged place", "damaged places");
         explanation =
@@ -115,8 +119,19 @@ fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
             grouped(status.last_log_index)
         ),
     });
+    let own = node.status.as_ref().filter(|_| node.standing.takes_part());
+    sentences.extend(own.and_then(|status| divergence(status, nodes)));
     sentences.extend(node.start_refusal.clone().filter(|_| !node.process.is_running()));
     sentences.join(" ")
+}
+
+fn divergence(status: &NodeStatus, nodes: &[NodeView]) -> Option<String> {
+    let reference = Reference::of(nodes)?;
+    Some(format!(
+        "It lacks {} of the leader, which will replace {} at the end of its log.",
+        counted(reference.behind(status), "entry", "entries"),
+        counted(reference.doomed(status)?.count, "doomed entry", "doomed entries")
+    ))
 }
 
 fn reports(text: &str) -> String {

@@ -2,7 +2,6 @@
 
 use leptos::{html, prelude::*};
 use wiber_api::{
-    node_state::NodeState,
     view::ProcessState,
     words::{counted, grouped},
 };
@@ -12,8 +11,8 @@ use super::{
     lines::{Counts, Lines},
 };
 use crate::{
+    cluster::{badge::named_badge, facts::Facts},
     live::{Live, use_live},
-    pages,
     reactive::{derived, memo},
     reconnect::Link,
 };
@@ -78,7 +77,7 @@ impl Screen {
     }
 }
 
-pub(super) fn terminal(id: &str, settings: Settings) -> AnyView {
+pub(super) fn terminal(id: &str, settings: Settings, facts: Facts) -> AnyView {
     let screen = Screen {
         id: StoredValue::new(id.to_owned()),
         live: use_live(),
@@ -116,6 +115,7 @@ pub(super) fn terminal(id: &str, settings: Settings) -> AnyView {
     });
     view! {
         <article class="tty" class:enlarged=memo(move || screen.is_full()) data-node=id.to_owned() data-link=derived(move || screen.link.get().state())>
+            {named_badge(id.to_owned(), facts, "Kill or restart")}
             {header(screen, counts)}
             // Without `aria-live="off"`, a screen reader would announce every new line.
             <div class="screen" class:follows=memo(move || screen.follows()) role="log" aria-live="off" aria-label=format!("Console of {id}") tabindex="0" node_ref=screen.view on:scroll=move |_| scrolled(screen)>
@@ -129,9 +129,7 @@ pub(super) fn terminal(id: &str, settings: Settings) -> AnyView {
 }
 
 fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
-    let id = screen.id.get_value();
     let node = memo(move || screen.live.node(&screen.id.get_value()));
-    let colour = memo(move || NodeState::of(&node.read()).colour().class());
     let about = memo(move || {
         if screen.settings.search.read().is_empty() {
             return process_words(&node.read().process);
@@ -162,10 +160,8 @@ fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
             Screen::toggle_full,
         ),
     ];
-    let href = pages::node(&id);
     view! {
         <header>
-            <h3 class=colour><a href=href>{id}</a></h3>
             <span class="process">{about}</span>
             <span class="link" role="status">{memo(move || screen.link.get().words())}</span>
             <div class="end needs-wasm">{buttons}</div>

@@ -18,6 +18,8 @@ macro_rules! words {
 }
 
 words! {
+    Raft, "Raft": "The consensus algorithm by which the nodes keep one log. They elect a leader, which copies its entries \
+        to the others. An entry that differs from the leader’s is doomed: it was never acknowledged, and is replaced.";
     Term, "Term": "A numbered period with at most one leader, like a term of office. Each election starts a new term. \
         Nodes ignore a leader from an earlier term.";
     Leader, "Leader": "The node that a majority voted for in this term. It puts all messages in order and copies them \

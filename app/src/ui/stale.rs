@@ -2,7 +2,7 @@
 //! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`). The same band names an outage of the cluster.
 
 use leptos::prelude::*;
-use wiber_api::{attention::outage, node_state::ClusterSummary, words::duration};
+use wiber_api::{attention::outage, node_state::ClusterSummary, view::is_unstarted, words::duration};
 
 use crate::{
     live::{Connection, Live, use_live},
@@ -83,7 +83,7 @@ pub fn StaleBand() -> impl IntoView {
     });
     let outage = memo(move || {
         let nodes = live.nodes();
-        outage(&ClusterSummary::of_nodes(&nodes).verdict).filter(|_| !nodes.is_empty())
+        outage(&ClusterSummary::of_nodes(&nodes).verdict).filter(|_| !is_unstarted(&nodes))
     });
     let cause = derived(move || {
         Cause::of(live)

@@ -13,6 +13,7 @@ mod configuration;
 mod evidence;
 mod faults;
 mod members;
+mod recovered;
 mod verdict;
 #[cfg(not(target_arch = "wasm32"))]
 mod zones;
@@ -33,6 +34,7 @@ pub use self::configuration::{ConfigurationStatus, Difference, FileValue, STATUS
 pub use self::evidence::{Activity, Audit, DurationSum};
 pub use self::faults::{FAULTS_KEY_VARIABLE, Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
+pub use self::recovered::RecoveredLog;
 pub use self::verdict::{Outlook, Quorum, Trouble, Verdict, Voter};
 #[cfg(not(target_arch = "wasm32"))]
 pub use self::zones::{ZoneRules, ZoneSource};
@@ -153,6 +155,9 @@ pub struct NodeStatus {
     pub applied_index: u64,
     /// The last entries of the log, in log order. There are at most [`TAIL_ENTRIES`].
     pub tail: Vec<EntryMark>,
+    /// The last terms of the log, in log order. There are at most [`STATUS_TERMS`]. Empty for nodes of older versions.
+    #[serde(default)]
+    pub terms: Vec<TermRun>,
     pub peers: Vec<PeerStatus>,
     /// The members of the cluster, including this node, sorted by name, from the newest membership in this node's log.
     /// A process whose `raft_id` is not among them takes no part in the cluster, even if it has a member's name.
@@ -230,6 +235,10 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_rules: Option<ZoneRules>,
+    /// What the node found on its disk. Absent until the node has opened its log, and for nodes of older versions.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered: Option<RecoveredLog>,
     /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
     /// `cluster.yaml` and the committed membership.
     pub warnings: Vec<String>,
@@ -237,6 +246,8 @@ pub struct NodeStatus {
 
 /// Maximum number of entries in [`NodeStatus::tail`].
 pub const TAIL_ENTRIES: usize = 64;
+/// Maximum number of terms in [`NodeStatus::terms`].
+pub const STATUS_TERMS: usize = 16;
 /// Maximum number of topics in [`NodeStatus::topics`].
 pub const STATUS_TOPICS: usize = 64;
 /// Maximum number of groups in [`NodeStatus::groups`].
@@ -245,6 +256,15 @@ pub const STATUS_GROUPS: usize = 64;
 pub const LOW_MEMORY: &str = "memory is low";
 /// The start of the leader's warning about schedules whose runs are refused or overdue.
 pub const FAILING_SCHEDULES: &str = "schedules are failing";
+
+/// The entries of one term that a log contains.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TermRun {
+    pub term: u64,
+    pub first_index: u64,
+    pub last_index: u64,
+}
 
 /// An entry in the dashboard's picture of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,10 +10,12 @@ pub mod election;
 pub mod faults;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
+pub mod goals;
 pub mod injected;
 pub mod invariants;
 pub mod job_page;
 pub mod live;
+pub mod log_match;
 pub mod message;
 pub mod node_state;
 pub mod preview;

@@ -23,6 +23,7 @@ use crate::sort::sort_by_key;
 pub const TRACE_EVENTS: usize = 2_000;
 /// Maximum number of repeated requests among the [`TRACE_EVENTS`], so that they leave room for other events. Repeated
 /// requests are heartbeats, discovery probes, and requests to join, which a removed node sends twice a second.
+/// The same limit applies separately to the requests of reads, which every open page causes.
 pub const TRACE_BEATS: usize = 240;
 /// Maximum number of events in the list *What happened*. Beyond that, the oldest event is dropped.
 pub const MAX_CLUSTER_EVENTS: usize = 100;
@@ -56,6 +57,10 @@ impl ProcessState {
 /// A node: its address, its process and its last status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent keys of a JSON document"
+)]
 pub struct NodeView {
     pub id: String,
     pub host: String,
@@ -91,6 +96,9 @@ pub struct NodeView {
     /// The damage that the node repairs at its start. Until it is done, the node is not `live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair: Option<String>,
+    /// Whether the node was not expected to run when the gateway started: it had never run, or is for trying things.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub began_idle: bool,
 }
 
 impl NodeView {
@@ -136,6 +144,15 @@ impl NodeView {
     pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
         (self.spec(), self.live_status())
     }
+}
+
+/// Returns whether the cluster still waits for its first start, or is in the middle of it. That is no outage.
+pub fn is_unstarted(nodes: &[NodeView]) -> bool {
+    nodes.iter().all(|node| {
+        node.began_idle
+            && !matches!(node.process, ProcessState::Exited { .. })
+            && node.status.as_ref().is_none_or(|status| status.commit_index == 0)
+    })
 }
 
 /// Returns a node's recent round trip to a peer. Followers exchange nothing but clock probes, so the round trips of their
@@ -264,16 +281,12 @@ impl ClusterView {
     /// Drops old trace events until at most `events` remain, and among them at most `beats` repeated requests. Nodes
     /// with many events lose more of them than nodes with few.
     pub fn keep_newest_trace(&mut self, events: usize, beats: usize) {
-        let mut excess_beats = self
-            .trace
-            .iter()
-            .filter(|event| is_repeated(event))
-            .count()
-            .saturating_sub(beats);
-        if excess_beats > 0 {
+        for is_limited in [is_repeated, is_read] {
+            let count = self.trace.iter().filter(|event| is_limited(event)).count();
+            let mut excess = count.saturating_sub(beats);
             self.trace.retain(|event| {
-                let drop = excess_beats > 0 && is_repeated(event);
-                excess_beats -= usize::from(drop);
+                let drop = excess > 0 && is_limited(event);
+                excess -= usize::from(drop);
                 !drop
             });
         }
@@ -336,6 +349,14 @@ pub fn is_beat(event: &TraceEvent) -> bool {
         .rpc
         .as_ref()
         .is_some_and(|rpc| matches!(rpc.kind, RpcKind::Heartbeat | RpcKind::Probe))
+}
+
+/// Returns true for the events in which a follower asks the leader for a read index.
+pub fn is_read(event: &TraceEvent) -> bool {
+    event
+        .rpc
+        .as_ref()
+        .is_some_and(|rpc| rpc.kind == RpcKind::ReadIndex)
 }
 
 /// Returns true for the events that the limit [`TRACE_BEATS`] counts.

@@ -5,7 +5,7 @@
 //!
 //! Positions are percentages, because the server does not know the width of the figure.
 
-use wiber_api::{view::NodeView, words::real};
+use wiber_api::{log_match::Reference, view::NodeView, words::real};
 use wiber_protocol::status::{Formation, NodeStatus, Role};
 
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
@@ -13,7 +13,7 @@ use wiber_protocol::status::{Formation, NodeStatus, Role};
 pub const WINDOW: i64 = 60;
 /// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
 pub const STEP: i64 = 10;
-/// The scale ignores a dead node's log that ends more than this many entries after all live logs.
+/// The scale ignores a log that ends more than this many entries after the leader's, or else after all live logs.
 const MAX_DEAD_LEAD: u64 = 20;
 
 /// A bar of full height stands for at least this many records, so that a single record looks small.
@@ -55,6 +55,7 @@ pub struct Axis {
     pub start: u64,
     /// The log index of the last entry in the longest log, which is usually the leader's log.
     pub last: u64,
+    pub reference: Reference,
     pub commit: Option<CommitLine>,
     /// The number of records that a bar of full height stands for.
     pub full_bar_records: u32,
@@ -69,6 +70,8 @@ impl Axis {
             .filter(|(node, _)| node.live)
             .map(|(_, status)| status.last_log_index)
             .max();
+        let reference = Reference::of(nodes)?;
+        let live_last = reference.led_term.map(|_| reference.last_index).or(live_last);
         let last = logs()
             .map(|(_, status)| status.last_log_index)
             .filter(|last| live_last.is_none_or(|live| *last <= live + MAX_DEAD_LEAD))
@@ -87,6 +90,7 @@ impl Axis {
                 .min()
                 .unwrap_or(0),
             last,
+            reference,
             commit: commit_line(nodes),
             full_bar_records: round_up(tallest.max(MIN_FULL_BAR)),
         })

@@ -1,5 +1,5 @@
 //! The bars of one node's log. Each bar is one log entry, and its height shows the number of records. Committed entries
-//! are green. Entries on the node's disk are filled, and the others are hollow.
+//! are green. Entries on the node's disk are filled, and the others are hollow. Doomed entries are crossed out.
 //!
 //! One SVG path contains all bars of the same [`EntryState`]. Its unit is one entry horizontally and one pixel
 //! vertically.
@@ -32,15 +32,18 @@ pub enum EntryState {
     Flushed,
     /// Only in this node's memory, not known to be committed.
     Memory,
+    /// Not in the leader's log, so the leader will replace it.
+    Doomed,
 }
 
 impl EntryState {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Applied,
         Self::Committed,
         Self::CommittedInMemory,
         Self::Flushed,
         Self::Memory,
+        Self::Doomed,
     ];
 
     pub fn of(index: u64, status: &NodeStatus) -> Self {
@@ -61,6 +64,7 @@ impl EntryState {
             Self::CommittedInMemory => "bar-committed hollow",
             Self::Flushed => "bar-flushed",
             Self::Memory => "bar-memory hollow",
+            Self::Doomed => "bar-doomed hollow",
         }
     }
 }
@@ -77,9 +81,13 @@ pub fn shift(axis: &Axis) -> i64 {
 
 /// Returns one SVG path for each state in [`EntryState::ALL`]. The last bars before the window are included, because
 /// they slide out of view when the window moves.
-pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 5] {
-    let mut paths = <[String; 5]>::default();
+pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
+    let mut paths = <[String; 6]>::default();
     let origin = origin(axis);
+    let doomed_from = axis
+        .reference
+        .doomed(status)
+        .map_or(u64::MAX, |entries| entries.first_index);
     for mark in status
         .tail
         .iter()
@@ -87,7 +95,11 @@ pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 5] {
     {
         let height = height(mark.records, axis.full_bar_records);
         let left = real(signed(mark.index) - 1 - origin) + GAP / 2.0;
-        let state = EntryState::of(mark.index, status);
+        let state = if mark.index >= doomed_from {
+            EntryState::Doomed
+        } else {
+            EntryState::of(mark.index, status)
+        };
         let path = &mut paths[state as usize];
         let width = 1.0 - GAP;
         // Writing to a string cannot fail.
@@ -95,6 +107,12 @@ pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 5] {
             path,
             "M{left:.2} {BAR_HEIGHT}v-{height:.1}h{width:.2}v{height:.1}z"
         );
+        if state == EntryState::Doomed {
+            let _ = write!(
+                path,
+                "l{width:.2} -{height:.1}m-{width:.2} 0l{width:.2} {height:.1}"
+            );
+        }
     }
     paths
 }
@@ -111,7 +129,7 @@ mod tests {
     use super::*;
     use wiber_api::fixture::{at_positions, live};
 
-    fn drawn([applied, commit, flushed, last]: [u64; 4]) -> [usize; 5] {
+    fn drawn([applied, commit, flushed, last]: [u64; 4]) -> [usize; 6] {
         let node = at_positions(live("n1", Role::Follower, 7), [applied, commit, flushed, last]);
         let axis = Axis::of(std::slice::from_ref(&node)).expect("a log");
         let status = node.status.expect("a status");
@@ -120,17 +138,17 @@ mod tests {
 
     #[test]
     fn every_entry_of_the_window_and_of_the_step_before_is_drawn_once() {
-        assert_eq!(drawn([281, 286, 288, 293]), [52, 5, 0, 2, 5]);
+        assert_eq!(drawn([281, 286, 288, 293]), [52, 5, 0, 2, 5, 0]);
     }
 
     #[test]
     fn a_committed_entry_that_is_not_flushed_here_is_green_and_hollow() {
-        assert_eq!(drawn([280, 286, 284, 286]), [58, 4, 2, 0, 0]);
+        assert_eq!(drawn([280, 286, 284, 286]), [58, 4, 2, 0, 0, 0]);
     }
 
     #[test]
     fn entries_are_all_applied_when_all_positions_are_equal() {
-        assert_eq!(drawn([12, 12, 12, 12]), [13, 0, 0, 0, 0]);
+        assert_eq!(drawn([12, 12, 12, 12]), [13, 0, 0, 0, 0, 0]);
     }
 
     #[test]

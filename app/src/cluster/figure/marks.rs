@@ -4,7 +4,7 @@
 //! A line connects each label with its position. The labels are in several rows, so that no line crosses the text of
 //! another label.
 
-use wiber_api::{node_state::Colour, sort::sort_by_key};
+use wiber_api::{log_match::Entries, node_state::Colour, sort::sort_by_key, words::counted};
 use wiber_protocol::status::{NodeStatus, Role};
 
 use super::axis::Axis;
@@ -73,7 +73,7 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
             Colour::Plain
         };
         let short = if joined.len() == 4 {
-            "all four".to_owned()
+            "commit, last".to_owned()
         } else {
             joined.join(", ")
         };
@@ -83,9 +83,31 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
+/// Returns the marks above the bars: the doomed entries, or else a leader's matches, or else the `replaced` entries.
+pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
+    let replaced = replaced.filter(|entries| {
+        status.role != Role::Leader && axis.x(entries.first_index + entries.count - 1).is_some()
+    });
+    let (entries, fate, colour) = match (axis.reference.doomed(status), replaced) {
+        (Some(entries), _) => (entries, "doomed", Colour::Alarm),
+        (None, Some(entries)) => (entries, "replaced", Colour::Plain),
+        (None, None) => return match_marks(axis, status),
+    };
+    let long = format!("{} {fate} after", counted(entries.count, "entry", "entries"));
+    let mut marks = vec![mark(
+        axis,
+        long,
+        format!("{fate} after"),
+        entries.first_index - 1,
+        colour,
+    )];
+    place_labels(marks.iter_mut());
+    marks
+}
+
 /// Returns the marks above a leader's bars: a line at each follower's match index. Only one line has a label (it
 /// also names a second line), so that a leader's row is as high as a follower's. Empty if the node is not the leader.
-pub fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
+fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     if status.role != Role::Leader {
         return Vec::new();
     }

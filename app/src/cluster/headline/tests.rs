@@ -23,7 +23,10 @@ fn a_healthy_cluster_names_its_leader_and_how_many_nodes_may_fail() {
         12_480.2,
     );
     assert_eq!(headline.plain_text(), "n2 leads term 7 · 3 of 3 alive");
-    assert_eq!(headline.commit_rate.as_deref(), Some("committing 12,480/s"));
+    assert_eq!(
+        headline.commit_rate.as_deref(),
+        Some("committing 12,480 messages/s")
+    );
     assert_eq!(
         headline.explanation,
         "Any one node may fail without losing a write."
@@ -40,7 +43,7 @@ fn with_one_of_three_nodes_down_no_further_node_may_fail() {
     ];
     let headline = headline(&nodes, 0.0);
     assert_eq!(headline.plain_text(), "n1 leads term 8 · 2 of 3 alive");
-    assert_eq!(headline.commit_rate.as_deref(), Some("nothing to commit"));
+    assert_eq!(headline.commit_rate.as_deref(), Some("no new messages"));
     assert!(headline.explanation.starts_with("No further node may fail"));
 }
 

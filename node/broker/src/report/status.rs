@@ -3,6 +3,7 @@
 mod differences;
 mod faults;
 mod source;
+mod terms;
 mod topics;
 
 pub use self::source::{BackupParts, StatusSource};
@@ -148,6 +149,7 @@ impl StatusBoard {
             status.flushed_index = index(log.flushed_index());
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
             status.tail = replica.log.tail();
+            status.terms = terms::newest(&log.terms(0, status.last_log_index + 1), status.last_log_index);
             Self::with_topics(status, replica, &applied);
             status.audit = Some(Audit {
                 commit_index: status.commit_index,
@@ -193,6 +195,7 @@ impl StatusBoard {
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
         self.with_recovery(status, replica);
+        status.recovered = Some(replica.recovered);
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
         status.ended_jobs = replica.log_format.ended_jobs();
@@ -263,7 +266,7 @@ impl StatusBoard {
     fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         status.record_count = state.record_count;
-        status.topic_count = state.topics.len() as u64;
+        status.topic_count = state.topics.listed() as u64;
         status.topics = recent_topics(state);
         status.log_format = Some(state.log_format());
         let usage = state.usage();

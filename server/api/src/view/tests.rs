@@ -88,3 +88,13 @@ fn a_node_with_many_events_does_not_displace_those_of_others() {
     assert_eq!((kept("n1").len(), kept("n3").len()), (850, 850));
     assert_eq!((kept("n1")[0], *kept("n1").last().unwrap()), (3_151, 4_000));
 }
+
+#[test]
+fn reads_do_not_displace_a_message() {
+    let mut view = ClusterView::default();
+    view.trace.push_back(event(1, RpcKind::Append));
+    view.trace
+        .extend((2..3_000).map(|seq| event(seq, RpcKind::ReadIndex)));
+    view.keep_newest_trace(TRACE_EVENTS, TRACE_BEATS);
+    assert_eq!((view.trace[0].seq, view.trace.len()), (1, TRACE_BEATS + 1));
+}

@@ -1,6 +1,9 @@
 //! The texts of the cluster events that come from a node's statuses and from its trace.
 
-use wiber_api::words::{counted, list};
+use wiber_api::{
+    log_match::discarded,
+    words::{counted, grouped, list},
+};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::{Formation, MemberList, NodeStatus, Role},
@@ -43,6 +46,14 @@ pub(in crate::cluster) fn of_status(
             ),
         };
         say(format!("{id} no longer leads{why}.{open}"), false);
+    }
+    if let Some(entries) = before.and_then(|before| discarded(before, after)) {
+        let count = counted(entries.count, "uncommitted entry", "uncommitted entries");
+        let first = grouped(entries.first_index);
+        say(
+            format!("{id} has discarded {count} from index {first} on, and takes the leader’s instead."),
+            false,
+        );
     }
     let was_waiting = same_run.is_some_and(is_waiting);
     let was_joining = same_run.is_some_and(|before| before.formation == Formation::Joining);

@@ -49,6 +49,11 @@ impl ViewBuilder {
         self.nodes[node].throttle.raise(Urgency::Immediate);
     }
 
+    pub(crate) fn begin_idle(&mut self, node: usize) {
+        self.nodes[node].view.began_idle = true;
+        self.nodes[node].throttle.raise(Urgency::Immediate);
+    }
+
     fn shown(&self) -> impl Iterator<Item = &TrackedNode> {
         self.nodes.iter().filter(|node| !node.is_removed)
     }

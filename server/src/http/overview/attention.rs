@@ -8,7 +8,7 @@ use wiber_api::{
     attention::{Attention, AttentionItem, outage},
     bidi::isolated,
     node_state::ClusterSummary,
-    view::NodeView,
+    view::{NodeView, is_unstarted},
     words::{bytes, counted, duration, encoded, list},
 };
 use wiber_protocol::{
@@ -187,6 +187,7 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         is_sample_solved,
         ..newest_of_topics(reports, outage.is_some()).await
     };
+    let outage = outage.filter(|_| !is_unstarted(&nodes));
     let of_topics = attention.items.len();
     let item =
         |node: &NodeView, text: String| AttentionItem::new(text, format!("/nodes/{}", encoded(&node.id)));

@@ -1,0 +1,47 @@
+//! A node in one line, for places other than its row: its name, its role, and the buttons that kill and restart it.
+
+use leptos::prelude::*;
+use wiber_api::{node_state::NodeState, service::NodeAction, view::NodeView};
+
+use super::{controls::controls, facts::Facts, icons::state_icon};
+use crate::{
+    live::use_live,
+    pages,
+    reactive::{derived, memo},
+};
+
+const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
+    |_| NodeAction::Kill,
+    |node| {
+        if node.runs() {
+            NodeAction::Restart
+        } else {
+            NodeAction::Start
+        }
+    },
+];
+
+/// Renders the badge of the node `id`.
+pub fn node_badge(id: String, facts: Facts) -> AnyView {
+    named_badge(id, facts, "Control")
+}
+
+/// Renders a badge whose form is called `<form_name> <id>`. Two forms on one page need different names.
+pub fn named_badge(id: String, facts: Facts, form_name: &str) -> AnyView {
+    let (live, id) = (use_live(), StoredValue::new(id));
+    let node = memo(move || live.node(&id.get_value()));
+    let state = memo(move || node.with(NodeState::of));
+    let role = derived(move || state.get().word());
+    view! {
+        <div class="node-badge" data-node=id.get_value() data-role=role>
+            <span class=derived(move || state.get().colour().class())>
+                <a href=pages::node(&id.get_value())>{id.get_value()}</a>
+                " "
+                {move || state_icon(state.get())}
+                {role}
+            </span>
+            {controls(id, node, facts, BUTTONS, form_name)}
+        </div>
+    }
+    .into_any()
+}

@@ -1,0 +1,56 @@
+//! The ways to partition a cluster into two sides, and the cuts that make each partition. Pure.
+
+use wiber_protocol::status::{Fault, FaultKind};
+
+use super::model::Model;
+
+/// Maximum number of offered partitions: all those of nine nodes. Beyond it, those with the most even sides are left out.
+const MAX_PARTITIONS: usize = 255;
+
+/// Returns the smaller side of each partition of `nodes`, the smallest first.
+pub(super) fn smaller_sides(nodes: &[String]) -> Vec<Vec<String>> {
+    let mut sides: Vec<Vec<usize>> = vec![Vec::new()];
+    let mut next = 0;
+    while let Some(side) = sides
+        .get(next)
+        .filter(|side| side.len() < nodes.len() / 2 && sides.len() <= MAX_PARTITIONS)
+        .cloned()
+    {
+        let later = side.last().map_or(0, |last| last + 1)..nodes.len();
+        sides.extend(later.map(|place| [&side[..], &[place]].concat()));
+        next += 1;
+    }
+    // Of two equal halves, the one with the first node stands for the partition.
+    let distinct = sides[1..]
+        .iter()
+        .filter(|side| side.len() * 2 < nodes.len() || side[0] == 0);
+    let names = |side: &Vec<usize>| side.iter().map(|place| nodes[*place].clone()).collect();
+    distinct.take(MAX_PARTITIONS).map(names).collect()
+}
+
+/// Returns the changes after which exactly the links between `side` and the other nodes are cut. An empty side heals
+/// all cuts. A node that is down or frozen accepts no change.
+pub(super) fn changes(model: &Model, side: &[String]) -> Vec<Fault> {
+    let mut changes = Vec::new();
+    for from in model.nodes.iter().filter(|node| model.is_up(node)) {
+        for to in model.members() {
+            let amount = i32::from(side.contains(from) != side.contains(to));
+            if amount != model.amount(FaultKind::Cut, from, Some(to)) {
+                changes.push(Fault::new(FaultKind::Cut, from, Some(to), amount));
+            }
+        }
+    }
+    changes
+}
+
+/// Returns whether `side` is cut off from the other nodes, and no other link is cut.
+pub(super) fn is_cut_off(model: &Model, side: &[String]) -> bool {
+    changes(model, side).is_empty() && !changes(model, &[]).is_empty()
+}
+
+/// Returns the model after `side` is cut off.
+pub(super) fn after(model: &Model, side: &[String]) -> Model {
+    changes(model, side)
+        .iter()
+        .fold(model.clone(), |model, fault| model.with(fault))
+}

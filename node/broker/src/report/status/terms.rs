@@ -1,0 +1,19 @@
+//! The terms of the log in `/status`. They show where two logs diverge, however long ago that was.
+
+use wiber_protocol::status::{STATUS_TERMS, TermRun};
+
+/// Returns the newest runs of a log that ends at `last_index`. `starts` has the first index and the term of each run.
+pub(super) fn newest(starts: &[(u64, u64)], last_index: u64) -> Vec<TermRun> {
+    let starts = &starts[starts.len().saturating_sub(STATUS_TERMS)..];
+    let ends = starts
+        .iter()
+        .skip(1)
+        .map(|(next, _)| next - 1)
+        .chain([last_index]);
+    let run = |(&(first_index, term), last_index)| TermRun {
+        term,
+        first_index,
+        last_index,
+    };
+    starts.iter().zip(ends).map(run).collect()
+}
