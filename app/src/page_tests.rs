@@ -185,7 +185,7 @@ async fn the_cluster_page_is_complete_without_wasm() {
     for said in [
         "leads term 7",
         "2 of 3 alive",
-        "aria-label=\"n1: log start 0, applied 281, commit 281, flushed 288, last 293\"",
+        "aria-label=\"n1: log start 0, applied 281, commit 281, flushed 288, last 293, term 7 from entry 230\"",
         "cluster’s commit",
         "as of 41\u{a0}s ago",
         "action=\"/api/fn/node_action\"",

@@ -64,7 +64,7 @@ test('one screen shows cause and effect, and neither layout nor focus moves', as
   await expect(page.getByLabel('Use single-key shortcuts')).not.toBeChecked();
   await dashboard.expectLive();
   await page.setViewportSize({ width: 360, height: 740 });
-  await expect(page.locator('.places a').last()).toBeInViewport({ ratio: 1 });
+  await expect(page.locator('.places a:visible').last()).toBeInViewport({ ratio: 1 });
 });
 
 test('what is pasted is published, and old data is marked', async ({ cluster, dashboard, page, expectedConsole }) => {

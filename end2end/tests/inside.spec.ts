@@ -53,7 +53,7 @@ test('a node’s page shows its log, names a slow disk, and outlives the node', 
 
   // A request for the log can be under way when the node ends.
   expectedConsole.push(/\/log\b/);
-  await page.getByRole('button', { name: `kill ${id}` }).click();
+  await dashboard.act(id, 'kill');
   await expect(dashboard.headline).toContainText(`${id} is stopped`);
   await expect(log).toContainText('from its last report');
   await expectGoodLooks(page, 'node-stopped');
