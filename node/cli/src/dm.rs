@@ -1,8 +1,9 @@
 //! `wiber dm`: direct messages between two people.
 
+use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use wiber_client::{Client, Conversation, ConversationQuery, DirectMessage, Read, ReadFrom};
+use wiber_client::{Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadFrom};
 use wiber_protocol::conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of};
 
 use crate::{
@@ -23,6 +24,9 @@ pub(crate) struct DmOptions {
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
+    /// List or read from one node, which needs no majority and may be behind. This marks nothing as read
+    #[arg(long, global = true)]
+    local: bool,
     #[command(flatten)]
     nodes: NodesOptions,
 }
@@ -30,6 +34,7 @@ pub(crate) struct DmOptions {
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
     /// Send a message from one person to another
+    #[command(after_help = exit_codes!("if the message is stored", "if not, or if the result is unknown"))]
     Send {
         #[command(flatten)]
         pair: Pair,
@@ -40,12 +45,14 @@ enum Action {
         id: Option<String>,
     },
     /// List a person's conversations, newest first, with their unread counts
+    #[command(after_help = exit_codes!("if a node answered", "if none did"))]
     List {
         /// Whose conversations to list
         #[arg(value_parser = person)]
         person: String,
     },
     /// Print the newest messages of a conversation, and mark it as read up to them
+    #[command(after_help = exit_codes!("if the messages were read and marked", "if not"))]
     Read {
         #[command(flatten)]
         pair: Pair,
@@ -106,6 +113,11 @@ fn said(sender: Option<&str>, text: Option<&str>) -> String {
 
 pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
     let (nodes, json) = (options.nodes.resolve()?, options.json);
+    let consistency = if options.local {
+        Consistency::Local
+    } else {
+        Consistency::Strong
+    };
     let wrong = |error| usage(topic::in_words(error));
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
@@ -120,7 +132,7 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
                 )
                 .await
             }
-            Action::List { person } => list(&client, person, json).await,
+            Action::List { person } => list(&client, person, consistency, json).await,
             Action::Read {
                 pair,
                 last,
@@ -128,12 +140,20 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
                 peek,
             } => {
                 let topic = topic_of(&pair.person, &pair.other).map_err(wrong)?;
-                let read = before
-                    .iter()
-                    .copied()
-                    .fold(Read::new(&topic, ReadFrom::Last).limit(*last), Read::before);
-                if let Some(offset) = print(&client, &read, json).await?.filter(|_| !peek) {
-                    client.mark_read(&topic, &pair.person, offset).await?;
+                let read = before.iter().copied().fold(
+                    Read::new(&topic, ReadFrom::Last)
+                        .limit(*last)
+                        .consistency(consistency),
+                    Read::before,
+                );
+                if let Some(offset) = print(&client, &read, json)
+                    .await?
+                    .filter(|_| !peek && !options.local)
+                {
+                    client
+                        .mark_read(&topic, &pair.person, offset)
+                        .await
+                        .context("the messages were not marked as read")?;
                 }
                 Ok(())
             }
@@ -155,9 +175,9 @@ async fn send(client: &Client, message: DirectMessage, id: &str, json: bool) -> 
     output::print(&format!("{state} in {topic} at offset {offset}\n")).map(drop)
 }
 
-async fn list(client: &Client, person: &str, json: bool) -> anyhow::Result<()> {
+async fn list(client: &Client, person: &str, consistency: Consistency, json: bool) -> anyhow::Result<()> {
     let (mut query, mut has_ended) = (ConversationQuery::new(person), false);
-    query.limit = MAX_CONVERSATIONS;
+    (query.limit, query.consistency) = (MAX_CONVERSATIONS, consistency);
     let next = async || {
         if has_ended {
             return Ok(None);

@@ -22,6 +22,8 @@ use crate::{
 
 /// How long a send waits for its sender's read marker.
 const MARK_PATIENCE: Duration = Duration::from_secs(1);
+/// A watch asks its silent node whether it is current after this many times [`crate::ClientOptions::keepalive`].
+const PROBE_KEEPALIVES: u32 = 2;
 
 /// A message from one person to another, for [`Client::send_direct`].
 #[derive(Clone, Debug)]
@@ -134,14 +136,33 @@ impl Client {
 
     /// Follows one page of a person's conversations.
     pub fn watch_conversations(&self, query: &ConversationQuery) -> Result<ConversationWatch, LineError> {
+        let mut probe = ConversationQuery::new(&query.person);
+        probe.after = Some("0-end".to_owned());
         Ok(ConversationWatch {
             line: ConversationCommand::Watch(query.clone()).line()?,
-            readable: topic_of(&query.person, "-")?,
+            probe: ConversationCommand::List(probe).line()?,
             client: self.clone(),
             node: self.inner.preferred(),
             wire: None,
             backoff: self.inner.backoff(),
         })
+    }
+
+    /// Waits until `node` fails `probe` and another node answers it. Without a majority, no node is better.
+    async fn await_outdated(&self, node: usize, probe: &[u8]) -> Reason {
+        loop {
+            sleep(self.inner.options.keepalive * PROBE_KEEPALIVES).await;
+            let Ok(Err(reason)) = self.ask_alone(node, probe).await else {
+                continue;
+            };
+            let mut other = node;
+            for _ in 1..self.inner.nodes.count() {
+                other = self.inner.after(other);
+                if matches!(self.ask_alone(other, probe).await, Ok(Ok(_))) {
+                    return reason;
+                }
+            }
+        }
     }
 
     /// Sends `line` on a connection of its own, where its wait delays no other command.
@@ -164,8 +185,8 @@ impl Client {
 pub struct ConversationWatch {
     client: Client,
     line: Vec<u8>,
-    /// The topic with which a silent node is asked whether it is current.
-    readable: String,
+    /// A strong request for an empty page, which only a current node answers. It needs no right.
+    probe: Vec<u8>,
     node: usize,
     wire: Option<Wire>,
     backoff: Backoff,
@@ -184,7 +205,7 @@ impl ConversationWatch {
                         Ok(line) => judge(&String::from_utf8_lossy(&line))?,
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
-                    (reason, _) = inner.await_newer_node(self.node, &self.readable, None, true) => Err(reason),
+                    reason = Box::pin(self.client.await_outdated(self.node, &self.probe)) => Err(reason),
                 },
                 None => Box::pin(self.client.ask_alone(self.node, &self.line))
                     .await?
@@ -195,9 +216,6 @@ impl ConversationWatch {
             };
             match reply.and_then(page_of) {
                 Ok(page) => {
-                    if let Some(first) = page.conversations.first() {
-                        self.readable.clone_from(&first.topic);
-                    }
                     self.backoff = inner.backoff();
                     return Ok(page);
                 }
@@ -221,9 +239,6 @@ fn judge(line: &str) -> Judged<ConversationReply> {
     match (ConversationReply::parse(line), Reply::parse(line)) {
         (Some(reply), _) => Ok(Ok(reply)),
         _ if is_from_old_node(line) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
-        _ if let Some(reason) = line.strip_prefix("ERR not_marked ") => {
-            Err(ReadError::Unavailable(reason.to_owned()))
-        }
         (_, Some(Reply::Refused { text })) if !text.starts_with("cannot_read") => {
             Err(ReadError::Rejected(line.to_owned()))
         }

@@ -152,7 +152,7 @@ pub use crate::{
 const MAX_BEGINNING_PULLS: usize = 256;
 /// So many reads of jobs have room of a meter at once. The others wait, so that other reads find room while these lack a majority.
 const MAX_METERED_JOB_READS: usize = 16;
-/// So many read markers are moved at once, each on a connection of its own. The others wait.
+/// Maximum number of read markers that are moved at once, each on a connection of its own. The others wait.
 const MAX_MARKS: usize = 64;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped

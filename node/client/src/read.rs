@@ -46,7 +46,7 @@ pub struct Read {
     pub(crate) select: ReadSelect,
     pub(crate) limit: u64,
     max_bytes: usize,
-    before: Option<u64>,
+    pub(crate) before: Option<u64>,
     pub(crate) consistency: Consistency,
 }
 

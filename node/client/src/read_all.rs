@@ -159,6 +159,11 @@ impl ReadAll {
 
     /// Finds the first and the last offset to read. Saves both, and returns the first one.
     async fn begin(&mut self) -> Result<u64, ReadError> {
+        if self.read.before.is_some() {
+            return Err(ReadError::Rejected(
+                "`before` selects one page: use `read_page`".to_owned(),
+            ));
+        }
         let is_range = matches!(self.read.select, ReadSelect::All | ReadSelect::Versions(_));
         let limit = if is_range { 1 } else { self.read.limit };
         let page = self.page(&mut self.read.clone().limit(limit)).await?;

@@ -195,10 +195,16 @@ impl Reader {
 
     /// Reads a varint length and then a UTF-8 string of that many bytes.
     pub fn string(&mut self, what: &'static str) -> Result<String, DecodeError> {
+        self.text_as(what)
+    }
+
+    /// Like [`Self::string`], for any type of text, with one allocation.
+    #[inline]
+    pub(crate) fn text_as<T: for<'a> From<&'a str>>(&mut self, what: &'static str) -> Result<T, DecodeError> {
         let len = self.count(what)?;
         self.need(what, len)?;
         let text = std::str::from_utf8(&self.buf[..len])
-            .map(str::to_owned)
+            .map(T::from)
             .map_err(|_| DecodeError::NotUtf8 { what })?;
         self.buf.advance(len);
         Ok(text)

@@ -9,7 +9,6 @@ pub mod census;
 pub mod clients;
 pub mod codec;
 pub mod config;
-pub mod conversation;
 pub mod denial;
 pub mod entry;
 pub mod event;
@@ -56,4 +55,4 @@ pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }
 
-pub use self::stream_op::import;
+pub use self::{line::conversation, stream_op::import};

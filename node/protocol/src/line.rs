@@ -12,6 +12,7 @@ use std::{fmt, io::Write as _};
 use serde::{Deserialize, Serialize};
 
 mod command;
+pub mod conversation;
 mod group_details;
 mod http;
 mod input_limits;

@@ -255,7 +255,7 @@ fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
     let (clock_ms, count) = read_counted_head(reader)?;
     let mut names = Vec::new();
     for _ in 0..count {
-        names.push(reader.string("batch name")?.into());
+        names.push(reader.text_as("batch name")?);
     }
     Ok((clock_ms, names))
 }

@@ -115,13 +115,14 @@ pub struct Topics {
 impl Facts {
     fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
-        let is_visible = name != NOTES_TOPIC;
+        // Unlike notes, read markers count, because versions without them count their records, too.
+        let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {
-                records: if is_visible { topic.records() } else { 0 },
+                records: if is_counted { topic.records() } else { 0 },
                 tracked_records: topic.table().map_or(0, Table::records),
                 limited_records: topic.table().map_or(0, Table::limited_rows),
-                open_jobs: if is_visible { topic.open_jobs() } else { 0 },
+                open_jobs: if is_counted { topic.open_jobs() } else { 0 },
                 results: topic.table().map_or(0, Table::result_count),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),

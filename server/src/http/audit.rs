@@ -25,6 +25,8 @@ use crate::openapi::Route;
 /// The paths to which a POST only publishes, reads, answers or signals a job, or logs in.
 const ROUTINE: &[&str] = &[
     "/api/batch",
+    "/api/conversations/messages",
+    "/api/conversations/read",
     "/api/events/{pattern}/ticket",
     "/api/fn/history",
     "/api/fn/publish",

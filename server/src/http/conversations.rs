@@ -41,6 +41,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .details("Oldest first. An empty page means that there is no earlier message.")
         .for_publish("POST /api/conversations/read", mark)
         .summary("mark_read", "Mark a conversation as read")
+        .errors(&[409])
 }
 
 async fn list(
@@ -114,6 +115,7 @@ fn named(topic: Option<String>, person: Option<&str>, with: Option<&str>) -> Res
 
 #[derive(JsonSchema)]
 struct DirectMessagesQuery {
+    /// One of the two people.
     person: Option<String>,
     /// The other person.
     with: Option<String>,
@@ -187,6 +189,9 @@ async fn mark(
             StatusCode::SERVICE_UNAVAILABLE,
             format!("Cannot mark as read: {reason}."),
         )),
+        Err(ReadError::Rejected(ref line)) if let Some(reason) = line.strip_prefix("ERR not_marked ") => Err(
+            ApiError::new(StatusCode::CONFLICT, format!("Not marked as read: {reason}.")).code("not_marked"),
+        ),
         Err(error) => Err(error.into()),
     }
 }

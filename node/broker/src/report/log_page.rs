@@ -80,6 +80,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
             summary.topic = first.as_ref().map(|record| record.topic.to_string());
             let detail = match first {
                 None => Some("advances the replicated clock".to_owned()),
+                Some(record) if *record.topic == *wiber_protocol::conversation::MARKERS_TOPIC => {
+                    summary.topic = None;
+                    Some("stores how far a person has read".to_owned())
+                }
                 Some(record) => match Command::of(&record) {
                     Command::Group(op) => Some(format!("updates the group {}", op.group)),
                     Command::Work(op) => Some(format!("updates the group {}", op.group)),

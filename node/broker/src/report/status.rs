@@ -265,7 +265,11 @@ impl StatusBoard {
 
     fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
-        status.record_count = state.record_count;
+        status.record_count = state.record_count.saturating_sub(
+            state
+                .topics
+                .high_watermark(wiber_protocol::conversation::MARKERS_TOPIC),
+        );
         status.topic_count = state.topics.listed() as u64;
         status.topics = recent_topics(state);
         status.log_format = Some(state.log_format());

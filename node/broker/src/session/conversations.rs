@@ -4,6 +4,7 @@ mod markers;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use wiber_protocol::{
     conversation::{
@@ -24,6 +25,8 @@ use crate::{
 };
 
 const PREVIEW_CHARS: usize = 200;
+/// The number of conversations whose last messages are loaded at once. Each load can hold a whole log entry.
+const LOADS: usize = 5;
 /// A watch gathers changes for this long before it lists again, so a busy conversation costs at most 20 lists a second.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
 
@@ -113,9 +116,14 @@ impl Session {
                     .map(|(log_index, topic)| format!("{log_index}-{topic}"));
             }
         }
-        for (_, topic) in topics {
-            page.conversations
-                .extend(describe(&replica, &topic, &query.person).await?);
+        for some in topics.chunks(LOADS) {
+            let loads: Vec<_> = some
+                .iter()
+                .map(|(_, topic)| describe(&replica, topic, &query.person))
+                .collect();
+            for found in join_all(loads).await {
+                page.conversations.extend(found?);
+            }
         }
         Ok(page)
     }
@@ -147,6 +155,7 @@ impl Extent {
 
     /// Returns the extent of a conversation, and how far its two people have read. `None` for an unknown topic.
     async fn with_markers(replica: &Replica, name: &str) -> Result<Option<(Self, [u64; 2])>, FetchError> {
+        let mut missed = None;
         loop {
             let Some(extent) = Self::of(&*replica.complete_state().await?, name) else {
                 return Ok(None);
@@ -164,7 +173,9 @@ impl Extent {
             if let [Some(first), Some(second)] = read {
                 return Ok(Some((extent, [first, second])));
             }
-            tokio::task::yield_now().await;
+            if missed.replace(extent.markers) == Some(extent.markers) {
+                return Err(std::io::Error::other("a read marker is missing from the log").into());
+            }
         }
     }
 }

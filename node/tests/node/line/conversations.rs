@@ -116,6 +116,9 @@ fn markers_are_hidden_and_keep_to_their_budget() {
         conn.skip_while(|line| !line.starts_with("OK ")),
         "OK topics_end 10"
     );
+    wiber_testkit::wait_for("only messages are counted", wiber_testkit::TIMEOUT, || {
+        (cluster.status(0)?["record_count"] == 15).then_some(())
+    });
     assert!(!cluster.status(0).unwrap().to_string().contains("read markers"));
 }
 

@@ -174,6 +174,7 @@ fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
             let arguments = [
                 json!({}),
                 json!({"id": "n1"}),
+                json!({"person": "ada"}),
                 json!({"name": "name"}),
                 json!({"queue": queue}),
                 json!({"topic": topic}),
@@ -190,6 +191,8 @@ fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
                 let join = if queue == "open" { 0 } else { 2 };
                 format!("serial={}&step={join}", wiber_protocol::job_op::serial_at(1))
             }
+            "conversations" => "person=ada".to_owned(),
+            "messages" => "as=ada&with=bob".to_owned(),
             "log" => "index=1".to_owned(),
             _ => String::new(),
         };
@@ -235,6 +238,12 @@ fn the_role_look_gets_no_part_of_a_message() {
     let mut home = Home::without_gateway(1);
     home.start_real_nodes(&[]);
     let receipt = plant(&home);
+    call(
+        &home,
+        "POST /dm/dm:ada:bob",
+        &json!({"message": MARKER}).to_string(),
+        200,
+    );
     search_answers(&home, "look", &[MARKER, &receipt]);
     for path in [
         "groups/queue/workers/jobs?state=retrying",

@@ -6,7 +6,7 @@
 use wiber_protocol::{
     conversation::{MARKERS_TOPIC, side_of},
     record::{Extras, Record},
-    rpc::{MARKERS_FRAMES, PublishOutcome},
+    rpc::PublishOutcome,
     settings::TopicPolicy,
     topic_op::TopicAction,
 };
@@ -73,11 +73,16 @@ fn budget_change(state: &State) -> Option<TopicAction> {
     }
 }
 
-/// Fails while a member runs a version that would send the markers to the subscribers of `>`.
-fn check_members(replica: &Replica) -> Result<(), MarkError> {
-    for (_, member) in replica.other_members() {
-        let connected = replica.links.get(&member).and_then(|link| link.connected());
-        if connected.is_some_and(|peer| peer.frames() < MARKERS_FRAMES) {
+/// Fails while a member runs a version that would send the markers to the subscribers of `>`, and in log format 1, which reading
+/// a conversation must not end.
+fn check_versions(replica: &Replica) -> Result<(), MarkError> {
+    if replica.log_format.current() < 2 {
+        return Err(MarkError::Refused(
+            "read markers need log format 2: run `wiber switch-format`".to_owned(),
+        ));
+    }
+    for (id, member) in replica.other_members() {
+        if replica.log_format.local.peer_formats.lacks_markers(id) {
             return Err(MarkError::Refused(format!(
                 "{} is too old for read markers: upgrade it",
                 member.name
@@ -105,7 +110,7 @@ impl Session {
             if offset <= read[side] {
                 return Ok(read[side]);
             }
-            check_members(&replica)?;
+            check_versions(&replica)?;
             let (change, moment) = (budget_change(&replica.state.read()), stamper.moment());
             let record = if let Some(change) = change {
                 stamper.topic_op(&moment, MARKERS_TOPIC.into(), None, change)
@@ -122,7 +127,7 @@ impl Session {
                     ..stamper.record(&moment, MARKERS_TOPIC.into(), None, body.into())
                 }
             };
-            if self.is_marked(self.commit(vec![record], Route::Known).await)? {
+            if Self::is_marked(self.commit(vec![record], Route::Known).await)? {
                 self.memory.own_writes.expect_change(&replica);
                 return Ok(offset);
             }
@@ -131,7 +136,7 @@ impl Session {
     }
 
     /// Returns whether a commit has stored a marker. After `false`, the state has changed, and another attempt can succeed.
-    fn is_marked(&self, result: PublishResult) -> Result<bool, MarkError> {
+    fn is_marked(result: PublishResult) -> Result<bool, MarkError> {
         use PublishOutcome as Outcome;
         let reason = match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => match outcomes[..] {
@@ -143,7 +148,6 @@ impl Session {
                 [Outcome::TooManyTracked] => {
                     "a read marker is a tracked record: raise limits.max_tracked_records"
                 }
-                [Outcome::NeedsFormat(format)] => &self.format_refusal(format),
                 _ => return Err(MarkError::Unconfirmed),
             },
             PublishResult::NoRoom => "the leader's disk is full, or those of its followers: free some space",

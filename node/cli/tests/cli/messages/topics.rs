@@ -155,7 +155,7 @@ fn direct_messages_are_sent_listed_and_read_also_without_room_for_markers() {
                 format!("{state} in dm:a%3A%3E:bob at offset 1\n")
             );
         }
-        assert!(cluster.ok("dm read a:> bob --peek").ends_with(" bob: hi\n"));
+        assert!(cluster.ok("dm read a:> bob --local").ends_with(" bob: hi\n"));
         assert_eq!([unread_of("bob"), unread_of("a:>")], unread[..2]);
         cluster.refuses(
             "dm read a:> bob",

@@ -8,9 +8,10 @@ use super::{
         take_word,
     },
 };
-use crate::{
+use crate::line::{
+    Consistency,
     conversation::{ConversationPage, DEFAULT_CONVERSATIONS, check_person, side_of},
-    line::{Consistency, push_fmt},
+    push_fmt,
 };
 
 const LIST: LineError = LineError::Usage(
@@ -18,7 +19,7 @@ const LIST: LineError = LineError::Usage(
 );
 const MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>");
 const BEFORE: LineError = LineError::Usage("--before <offset> goes with --last, and not with keys");
-const STRANGER: LineError = LineError::Usage("the topic is no conversation dm:<a>:<b> of this person");
+const STRANGER: LineError = LineError::Usage("the topic is not a conversation dm:<a>:<b> of this person");
 const BAD_AFTER: LineError = LineError::Usage("after takes the next_after of the previous page");
 
 /// A request for one page of a person's conversations.
