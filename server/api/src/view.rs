@@ -146,12 +146,18 @@ impl NodeView {
     }
 }
 
+/// A node that runs this long without a commit has failed to form a cluster.
+const FIRST_START_MS: u64 = 10_000;
+
 /// Returns whether the cluster still waits for its first start, or is in the middle of it. That is no outage.
 pub fn is_unstarted(nodes: &[NodeView]) -> bool {
     nodes.iter().all(|node| {
         node.began_idle
             && !matches!(node.process, ProcessState::Exited { .. })
-            && node.status.as_ref().is_none_or(|status| status.commit_index == 0)
+            && node
+                .status
+                .as_ref()
+                .is_none_or(|status| status.commit_index == 0 && status.uptime_ms < FIRST_START_MS)
     })
 }
 

@@ -42,7 +42,7 @@ impl Cast {
             _ => **id != leader,
         });
         let target = target
-            .ok_or("The chosen node is no voter of this cluster.")?
+            .ok_or("The chosen node is not a voter of this cluster.")?
             .clone();
         let is_supervised = |node: &NodeView| {
             node.start_refusal.is_none()
