@@ -312,7 +312,11 @@ fn ConnectionState(context: Context) -> impl IntoView {
         (link, _) => link.state(),
     };
     let why = move || context.stalled.get().filter(|_| context.link.get() == Link::Live);
-    let local = move || context.consistency.get() == Some(Consistency::Local);
+    // With a majority, the socket brings whatever that read has missed.
+    let local = move || {
+        context.consistency.get() == Some(Consistency::Local)
+            && !wiber_api::node_state::ClusterSummary::of_nodes(&context.live.nodes()).has_quorum()
+    };
     view! {
         <span class="end link" role="status" data-link=state title=why>
             <span hidden=move || !local() title="No majority answered when the history was read.">

@@ -121,7 +121,7 @@ pub fn when<P: Part>(wanted: Memo<bool>) -> AnyView {
                         Err(_) if attempt == 0 => create.set(Some(not_downloaded)),
                         Err(_) => {}
                     }
-                    retry_pause().await;
+                    crate::reconnect::retry_pause().await;
                 }
             });
         } else {
@@ -129,14 +129,6 @@ pub fn when<P: Part>(wanted: Memo<bool>) -> AnyView {
         }
     });
     (move || create.get().map(untrack)).into_any()
-}
-
-/// Waits before another attempt to download a part.
-pub async fn retry_pause() {
-    #[cfg(feature = "hydrate")]
-    gloo_timers::future::TimeoutFuture::new(2_000).await;
-    #[cfg(not(feature = "hydrate"))]
-    std::future::pending::<()>().await;
 }
 
 fn not_downloaded() -> AnyView {

@@ -24,10 +24,11 @@ use crate::{
 #[component]
 pub fn MessagesPage() -> impl IntoView {
     let (live, search) = (use_live(), use_location().search);
-    let (facts, address) = (Facts::of(live), memo(move || Address::parse(&search.read())));
+    let (facts, remembered) = (Facts::of(live), RwSignal::new(None::<String>));
+    let address = memo(move || Address::parse(&search.read(), remembered.read().as_deref()));
     let [first, second] = [0, 1].map(|number| Side { address, number });
     #[cfg(feature = "hydrate")]
-    remember_person(first);
+    remember_person(first, remembered);
     let is_pair = memo(move || second.has("as"));
     let switch = memo(move || {
         if is_pair.get() {
@@ -83,24 +84,15 @@ fn seat(side: Side) -> AnyView {
 
 /// Keeps the first person's name in the browser, and uses it when the address names nobody.
 #[cfg(feature = "hydrate")]
-fn remember_person(side: Side) {
+fn remember_person(side: Side, remembered: RwSignal<Option<String>>) {
     const KEY: &str = "wiber person";
-    let (navigate, path) = (leptos_router::hooks::use_navigate(), use_location().pathname);
     // Without a storage, the page asks for the name each time.
     Effect::new(move |_| {
         let storage = window().local_storage().ok()??;
         if side.has("as") {
-            return storage.set_item(KEY, &side.get("as")).ok();
+            storage.set_item(KEY, &side.get("as")).ok()?;
         }
-        let person = storage
-            .get_item(KEY)
-            .ok()?
-            .filter(|_| path.read_untracked().ends_with("/messages"))?;
-        let options = leptos_router::NavigateOptions {
-            replace: true,
-            ..crate::pages::in_place()
-        };
-        navigate(&side.with(&[("as", Some(&person))]).href(), options);
+        remembered.set(storage.get_item(KEY).ok()?);
         Some(())
     });
 }

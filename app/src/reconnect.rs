@@ -82,6 +82,14 @@ impl Backoff {
     }
 }
 
+/// Waits before a failed download or request is repeated.
+pub async fn retry_pause() {
+    #[cfg(feature = "hydrate")]
+    gloo_timers::future::TimeoutFuture::new(2_000).await;
+    #[cfg(not(feature = "hydrate"))]
+    std::future::pending::<()>().await;
+}
+
 /// Opens a WebSocket at `path` on the gateway that served this page. Returns `None` if the connection fails or takes
 /// longer than five seconds.
 #[cfg(feature = "hydrate")]

@@ -78,6 +78,38 @@ test('two people talk side by side on five nodes, through a failover and an outa
   await expect(page).toHaveURL(/timeline\/message.*offset=3/);
   await page.keyboard.type('gm');
   await expect(bob.root).toContainText('You are bob');
+  await expect(page).toHaveURL(/messages$/);
+  await page.goBack();
+  await expect(page).toHaveURL(/timeline/);
+});
+
+test('on a phone, a draft stays, only what is in sight is read, and leaving a pending message asks', async ({ cluster, dashboard, page, expectedConsole }) => {
+  expectedConsole.push(/ERR_FAILED/);
+  await cluster.startNodes();
+  await page.setViewportSize({ width: 375, height: 667 });
+  const [bob, other] = [seat(page), seat(page, 'Second person')];
+  await dashboard.open('/messages?as=bob&as2=50%25&with2=bob');
+  await bob.root.getByLabel('Write to').fill('50%');
+  await page.keyboard.press('Enter');
+  await expect(bob.box).toBeFocused();
+  await dashboard.open(page.url().split('#')[0]);
+  await expect(bob.box).toBeInViewport();
+  await bob.box.fill('half a thought');
+  await page.reload();
+  await expect(bob.box).toHaveValue('half a thought');
+  await bob.box.press('Enter');
+  await expect(other.messages).toHaveCount(1);
+  await expect.poll(async () => (await page.request.get('/api/conversations?person=bob')).text()).toContain('"read":1,"read_by_other":0');
+  await expect(bob.messages).toHaveText([/stored$/]);
+  await other.messages.scrollIntoViewIfNeeded();
+  await expect(bob.messages).toHaveText([/read$/]);
+
+  await page.route('**/api/fn/publish', (route) => route.abort());
+  await bob.say('not yet');
+  await expect(bob.messages.last()).toContainText('pending');
+  const asked = page.waitForEvent('dialog');
+  await page.close({ runBeforeUnload: true });
+  await (await asked).dismiss();
 });
 
 test('a reader scrolls back to the first message, and finds every conversation', async ({ cluster, dashboard, page }) => {
@@ -100,7 +132,7 @@ test('a reader scrolls back to the first message, and finds every conversation',
   await cluster.publish('dm:Mary%2520Ann:bob', 'Mary Ann: unseen');
   await expect(bob.messages).toHaveCount(621);
   await expect(bob.rows.first()).toContainText('1 unread');
-  await log.press('End');
+  await dashboard.press('new messages below');
   await expect(bob.rows.first()).not.toContainText('unread');
 
   await page.getByRole('link', { name: 'older conversations' }).click();

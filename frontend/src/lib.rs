@@ -10,7 +10,7 @@ pub fn hydrate() {
     wasm_bindgen_futures::spawn_local(async {
         while let Err(error) = wiber_app::lazy::download_rendered().await {
             leptos::logging::error!("the page does not update itself yet: {error}");
-            wiber_app::lazy::retry_pause().await;
+            wiber_app::reconnect::retry_pause().await;
         }
         leptos::mount::hydrate_body(wiber_app::App);
     });

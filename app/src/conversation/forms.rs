@@ -49,6 +49,7 @@ pub(super) fn write_box(context: Context) -> AnyView {
                 on:input=move |event| context.sender.set(event_target_value(&event))
             />
             <textarea
+                id=context.seat.map(|seat| format!("say-{}", seat.number))
                 aria-label="Message"
                 class="message"
                 name="message"

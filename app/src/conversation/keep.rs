@@ -13,12 +13,34 @@ const KEY: &str = "wiber outbox ";
 pub(super) fn persist_outbox(context: Context) -> bool {
     let key = key(context);
     let kept = kept(&key);
+    persist_draft(context.draft, format!("draft of {key}"));
+    warn_before_closing();
     if !kept.is_empty() {
         context.transcript.update(|transcript| transcript.restore(kept));
     }
     let unconfirmed = Memo::new(move |_| context.transcript.with(Transcript::unconfirmed));
     Effect::new(move |_| save(&key, &unconfirmed.read()));
     context.transcript.with_untracked(Transcript::has_unsent)
+}
+
+fn persist_draft(draft: RwSignal<String>, key: String) {
+    if let Some(text) = storage().and_then(|storage| storage.get_item(&key).ok()?) {
+        draft.set(text);
+    }
+    Effect::new(move |_| put(&key, &draft.read()));
+}
+
+/// Makes the browser ask before it leaves the page while any outbox has a message. The storage ends with the tab.
+fn warn_before_closing() {
+    static LISTENING: std::sync::Once = std::sync::Once::new();
+    LISTENING.call_once(|| {
+        window_event_listener_untyped("beforeunload", |event| {
+            let mut keys = (0..).map_while(|at| storage()?.key(at).ok()?);
+            if keys.any(|key| key.starts_with(KEY)) {
+                event.prevent_default();
+            }
+        });
+    });
 }
 
 pub(super) fn key(context: Context) -> String {
@@ -33,12 +55,20 @@ pub(super) fn kept(key: &str) -> Vec<Unconfirmed> {
 }
 
 pub(super) fn save(key: &str, unconfirmed: &[Unconfirmed]) {
+    let text = serde_json::to_string(unconfirmed).expect("JSON can represent texts and numbers");
+    put(key, if unconfirmed.is_empty() { "" } else { &text });
+}
+
+fn put(key: &str, text: &str) {
     let Some(storage) = storage() else { return };
-    // Saving fails if the session storage is full. Then unconfirmed messages are lost when the page closes.
-    let _ = match serde_json::to_string(unconfirmed) {
-        Ok(text) if !unconfirmed.is_empty() => storage.set_item(key, &text),
-        _ => storage.remove_item(key),
+    let saved = if text.is_empty() {
+        storage.remove_item(key)
+    } else {
+        storage.set_item(key, text)
     };
+    if saved.is_err() {
+        leptos::logging::warn!("the browser's storage is full: unsent text will not survive a reload");
+    }
 }
 
 fn storage() -> Option<web_sys::Storage> {

@@ -252,13 +252,19 @@ fn send_all(context: Context) {
 /// Goes on sending the saved outbox of a conversation that the user has left. A refused message stays there, so that the user
 /// finds it with its reason on returning.
 async fn send_kept(key: &str, convo: &str) {
+    let mut stored = String::new();
     let mut backoff = Backoff::default();
-    while let Some(next) = keep::kept(key).into_iter().next() {
+    while let Some(next) = keep::kept(key)
+        .into_iter()
+        .next()
+        .filter(|next| next.message_id != stored)
+    {
         match attempt(convo, &next.message_id, next.sender, next.text, true).await {
             Ok(_) => {
                 let mut left = keep::kept(key);
                 left.retain(|message| message.message_id != next.message_id);
                 keep::save(key, &left);
+                stored = next.message_id;
             }
             Err(error) if error.is_refusal() => return,
             Err(_) => TimeoutFuture::new(backoff.wait_ms(js_sys::Math::random())).await,

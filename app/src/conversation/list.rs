@@ -60,6 +60,11 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
             .map_or("", |_| "earlier messages")
             .to_owned()
     });
+    let unseen = text(move || {
+        let is_behind =
+            |seat: super::Seat| !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset();
+        crate::ui::parts::text_if(context.seat.is_some_and(is_behind), "new messages below")
+    });
     view! {
         {note("nothing", nothing)}
         <div class="talk" role="log" aria-label="Messages" tabindex="0" node_ref=list on:scroll=scrolled hidden=move || lines.with(Vec::is_empty)>
@@ -69,6 +74,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
                 <For each=move || lines.get() key=line::key let:each>{line::view_of(each, context)}</For>
             </ol>
         </div>
+        {button("word unseen", unseen, move || is_at_end.set(true))}
     }
     .into_any()
 }
@@ -81,9 +87,11 @@ fn follow_newest(
     lines: Memo<Vec<Line>>,
     is_at_end: RwSignal<bool>,
 ) {
-    // A phone's keyboard or a turn of the screen must not hide the newest message.
-    let resized = window_event_listener_untyped("resize", move |_| is_at_end.notify());
-    on_cleanup(move || resized.remove());
+    // A phone's keyboard can hide the newest message, and scrolling the page can bring it into sight.
+    for event in ["resize", "scroll"] {
+        let listener = window_event_listener_untyped(event, move |_| is_at_end.notify());
+        on_cleanup(move || listener.remove());
+    }
     Effect::new(move |before: Option<usize>| {
         let lines = lines.read();
         let outgoing = lines
@@ -92,17 +100,40 @@ fn follow_newest(
             .take_while(|line| matches!(line, Line::Outgoing(_)))
             .count();
         if let Some(list) = list.get().filter(|_| is_at_end.get() || Some(outgoing) > before) {
+            let newest = match lines.iter().rev().nth(outgoing) {
+                Some(Line::Stored(newest)) => newest.view.offset,
+                _ => 0,
+            };
+            let seat = context.seat.filter(|_| !context.live.hidden());
             // The new lines are on the page in the next frame.
-            request_animation_frame(move || list.set_scroll_top(list.scroll_height()));
-            if let Some(seat) = context.seat.filter(|_| !context.live.hidden()) {
-                seat.seen.set(match lines.iter().rev().nth(outgoing) {
-                    Some(Line::Stored(newest)) => newest.view.offset,
-                    _ => 0,
-                });
-            }
+            request_animation_frame(move || {
+                list.set_scroll_top(list.scroll_height());
+                if let Some(seat) = seat.filter(|_| ends_in_sight(&list)) {
+                    seat.seen.try_set(newest);
+                }
+            });
         }
         outgoing
     });
+}
+
+/// Returns whether a part of the list's last message is within the window.
+#[cfg(feature = "hydrate")]
+fn ends_in_sight(list: &web_sys::Element) -> bool {
+    let newest = list
+        .last_element_child()
+        .and_then(|lines| lines.last_element_child());
+    newest
+        .zip(document().document_element())
+        .is_some_and(|(newest, page)| {
+            let place = newest.get_bounding_client_rect();
+            place.bottom() > 0.0 && place.top() < f64::from(page.client_height())
+        })
+}
+
+#[cfg(not(feature = "hydrate"))]
+fn ends_in_sight(_: &leptos::web_sys::Element) -> bool {
+    false
 }
 
 /// The loading of the messages before the first shown one.

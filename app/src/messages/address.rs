@@ -12,8 +12,13 @@ use crate::prefix::prefixed;
 pub(super) struct Address(pub(super) Vec<(String, String)>);
 
 impl Address {
-    pub(super) fn parse(query: &str) -> Self {
-        Self(serde_urlencoded::from_str(query.trim_start_matches('?')).unwrap_or_default())
+    /// Parses a query. If it has no `as`, the first person is the `remembered` one.
+    pub(super) fn parse(query: &str, remembered: Option<&str>) -> Self {
+        let mut address = Self(serde_urlencoded::from_str(query.trim_start_matches('?')).unwrap_or_default());
+        if address.get("as").is_none() {
+            address.set("as", remembered);
+        }
+        address
     }
 
     fn get(&self, key: &str) -> Option<&str> {

@@ -147,7 +147,7 @@ fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
             grouped(conversation.unread)
         ));
     }
-    if conversation.sorted_topic.is_some() {
+    if conversation.sorted_topic.is_some() || conversation.with.trim() != conversation.with {
         row.push(&markup!(" <i class=last>in {}</i>", conversation.topic));
     }
     row

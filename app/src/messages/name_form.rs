@@ -7,7 +7,7 @@ use crate::{
     markup::markup,
     prefix::prefixed,
     reactive::memo,
-    ui::parts::{block, follower},
+    ui::parts::{block, follower, relation},
 };
 
 pub(super) fn name_form(
@@ -21,7 +21,9 @@ pub(super) fn name_form(
         event.prevent_default();
         let href = side.with(&[(parameter, Some(name.read().trim()))]).href();
         name.set(String::new());
-        follow(&href);
+        // Such a link loads the page anew, and then its fragment moves the focus.
+        let fragment = relation(&href).map(|_| format!("#say-{}", side.number));
+        follow(&(href + &fragment.unwrap_or_default()));
         focus_soon(
             side,
             if parameter == "as" {

@@ -10,8 +10,8 @@ use wiber_protocol::{
 use super::{address::Side, feed::feed};
 use crate::{
     conversation::{OneConversation, Seat, mark_read},
-    lazy::retry_pause,
     reactive::{each_name, memo},
+    reconnect::retry_pause,
     ui::{controls::note, parts::link},
 };
 
@@ -30,7 +30,7 @@ pub(super) fn thread(side: Side, person: String) -> AnyView {
         },
     );
     let back = memo(move || side.with(&[("with", None), ("topic", None)]).href());
-    view! { <div class="thread">{link("word back", back, memo(|| "all conversations".to_owned()))}{content}</div> }.into_any()
+    view! { <div class="thread">{link("word back", back, memo(move || format!("{}’s conversations", side.get("as"))))}{content}</div> }.into_any()
 }
 
 pub(super) fn refusal(error: LineError) -> AnyView {
@@ -70,7 +70,7 @@ fn open(side: Side, person: String, topic: String) -> AnyView {
     view! { <OneConversation convo seat />{note("alarm small", failure.into())} }.into_any()
 }
 
-/// Marks the seen messages as read, one request at a time and until it succeeds. Returns the last failure.
+/// Marks the seen messages as read, one request at a time and until it succeeds or is refused. Returns the last failure.
 fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
     let (failure, is_marking, marked) = (
         RwSignal::new(String::new()),
@@ -89,8 +89,9 @@ fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<Strin
         is_marking.set(true);
         let (topic, person) = (topic.get(), seat.person.get_value());
         spawn_local(async move {
-            if let Err(error) = mark_read(&topic, &person, seen).await {
-                failure.try_set(error.detail);
+            let error = mark_read(&topic, &person, seen).await.err();
+            failure.try_set(error.as_ref().map(ToString::to_string).unwrap_or_default());
+            if error.is_some_and(|error| !error.is_refusal()) {
                 retry_pause().await;
             } else {
                 marked.try_set_value(seen);
