@@ -1,4 +1,5 @@
 // Five nodes from before their first start to an outage: a partition makes their logs diverge, and the pages show it.
+import { connect } from 'node:net';
 import { leaderOf } from '../fixtures/admin.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect, test } from '../fixtures/test.ts';
@@ -31,7 +32,8 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     await dashboard.open('/faults');
     await button('Switch faults on').press('Enter');
     await expect(page.getByRole('group', { name: 'Partition' }).getByRole('button')).toHaveCount(15);
-    // The logs diverge only if a test message reaches the leader before it misses its majority.
+    // The logs diverge only if a message reaches the leader before it misses its majority. On a busy machine the page's
+    // own messages come too late, so a client writes to the leader throughout.
     await expect(async () => {
       await request.post('/api/faults/heal');
       await expect(dashboard.headline).toContainText('No fault is injected');
@@ -39,8 +41,15 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
       side = [old, cluster.ids.find((id) => id !== old)!].sort();
       await partition().focus();
       await expect(partition()).toHaveAccessibleDescription(/can elect a leader/);
-      await page.keyboard.press('Enter');
-      for (const id of side) await expect(log(id)).toHaveAccessibleName(/doomed from entry/);
+      const client = connect(cluster.port(old), '127.0.0.1').resume();
+      const writing = setInterval(() => client.write('PUB steady hello\n'), 50);
+      try {
+        await page.keyboard.press('Enter');
+        for (const id of side) await expect(log(id)).toHaveAccessibleName(/doomed from entry/);
+      } finally {
+        clearInterval(writing);
+        client.destroy();
+      }
     }).toPass({ timeout: 40_000 });
     await expect(partition()).toHaveAttribute('aria-pressed', 'true');
     for (const part of [partition(), log('n1'), log('n5')]) await expect(part).toBeInViewport({ ratio: 1 });
