@@ -3,7 +3,7 @@
 //!
 //! The events pass through these pure modules:
 //!
-//! - [`filter`] and [`window`] choose the events that the [`address`] asks for.
+//! - [`filter`], [`routine`] and [`window`] choose the events that the [`address`] asks for.
 //! - [`trace`] pairs each send with its receive, and computes which events may have caused which.
 //! - [`drawing`] builds the [`figure`], with the help of [`scale`], [`lanes`], [`marks`], [`labels`] and [`writing`].
 //! - [`scene`] lists the figure's paths and texts. [`svg`], [`export`] and the canvas in `browser` draw this list.
@@ -24,6 +24,7 @@ pub mod marks;
 pub mod notes;
 pub mod numbering;
 pub mod pace;
+pub mod routine;
 pub mod scale;
 pub mod scene;
 pub mod scrubber;

@@ -58,6 +58,7 @@ test('five nodes play every scene by keyboard, and look sees the results', async
   await press(page, 'Start the nodes');
   await play('dedup', /to (n\d) and again to (?!\1)n\d, and is stored once\.$/);
   await expect(values).toHaveText(['published', 'duplicate', ...Array(5).fill('1 message')]);
+  await expect(page.locator('.goal-steps')).toContainText('like a sender that missed the answer');
 
   await open('Recovery');
   await page.getByRole('navigation', { name: 'The scene’s node' }).getByRole('link', { name: 'n4' }).press('Enter');
@@ -72,13 +73,15 @@ test('five nodes play every scene by keyboard, and look sees the results', async
 
   await open('Fast reads');
   await press(page, 'Switch faults on');
-  await confirm(page);
   await play('reads', /a strong read got a refusal\.$/);
   await expect(values).toHaveText([/1 of 1/, /1 of 1/, /1 of 2/, /refusal/, /2 of 2/, /2 of 2/]);
+  const times = [...(await result(page).innerText()).matchAll(/([\d.]+) ms \(median of 31\)/g)].map((match) => Number(match[1]));
+  expect(times).toHaveLength(5);
+  expect(times[0]).toBeLessThan(times[1]!);
 
   await open('Bounded reordering');
-  await play('reordering', /arrived as .* E F D, and a window of \d+ ms restored their order\.$/);
-  await expect(result(page)).toContainText('D came too late');
+  await play('reordering', /arrived as .* E F D, and the narrowest window that restored their order was \d+ ms\.$/);
+  await expect(result(page)).toContainText('With a window of 400 ms, D came too late');
   await page.getByRole('slider').press('End');
   await expect(page).toHaveURL(/window=1000$/);
   await expect(result(page).getByRole('img')).toHaveAccessibleName(/Origin: ([A-F ]+)\..*Delivery: \1\./);
@@ -101,7 +104,7 @@ test('a production gateway asks first, and refuses what its cluster cannot affor
   await dashboard.open('/goals?scene=reads');
   await expect(button(page, 'Play the scene')).toHaveAccessibleDescription(/--allow-faults/);
   expect(await refusal({ scene: 'reads' })).toContain('--allow-faults');
-  expect(await refusal({ scene: 'recovery', node: 'n9' })).toContain('no voter');
+  expect(await refusal({ scene: 'recovery', node: 'n9' })).toContain('not a voter');
   expect(await refusal({ scene: 'dedup', node: 'n1' })).toContain('`node` is only for');
 
   await dashboard.open(`/goals?scene=recovery&node=${leader}`);
@@ -121,10 +124,13 @@ test('a production gateway asks first, and refuses what its cluster cannot affor
 test.describe('with faults', () => {
   test.use({ gatewayOptions: ['--allow-faults'] });
 
-  test('a scene that fails without a page heals its cut, and deletes only topics of scenes', async ({ cluster, request }) => {
+  test('a scene that fails without a page heals its cut, and deletes only old topics of scenes', async ({ cluster, request }) => {
     const node = await cluster.startNodes();
-    await cluster.publish('scene.mine', 'keep me');
-    await expect(await request.put('/api/topics/scene.left', { data: { description: 'a scene of the Goals page' } })).toBeOK();
+    const [mine, left, playing] = [7_200, 3_600, 0].map((age) => `scene.${Math.floor(Date.now() / 1_000) - age}-0`);
+    await cluster.publish(mine!, 'keep me');
+    for (const topic of [left, playing]) {
+      await expect(await request.put(`/api/topics/${topic}`, { data: { description: 'a scene of the Goals page' } })).toBeOK();
+    }
     const begin = () => request.post('/api/goals', { data: { scene: 'reads', node } });
     const run = async () => (await json(request, '/api/goals')).runs[0];
     await expect.poll(async () => (await begin()).status()).toBe(200);
@@ -133,7 +139,7 @@ test.describe('with faults', () => {
     await request.post(`/api/nodes/${node}/kill`);
     await expect.poll(run, SLOW).toMatchObject({ is_over: true, findings: null, problems: [expect.stringContaining(node)] });
     await expect.poll(async () => (await json(request, '/api/faults')).faults).toEqual([]);
-    await expect.poll(() => topics(request)).toEqual(['scene.mine']);
+    await expect.poll(() => topics(request)).toEqual([mine, playing]);
   });
 });
 

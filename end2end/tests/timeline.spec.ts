@@ -182,6 +182,40 @@ test('reads leave a message on the timeline, and are shown on request', async ({
   await expect.poll(() => exported(page, 'JSON')).toMatch(/^(?!.*read_index).*lobby/s);
 });
 
+test('read markers and a replay leave room for what the user did', async ({ cluster, dashboard, page }) => {
+  const leader = await cluster.startNodes();
+  const follower = cluster.ids.find((id) => id !== leader)!;
+  const post = (path: string, data?: object) => page.request.post(`/api/${path}`, { data, failOnStatusCode: true });
+  const image = page.locator('.image');
+  for (const offset of [1, 2]) {
+    await post('conversations/messages', { from: 'bob', to: 'ada', text: 'Lunch?' });
+    await post('conversations/read', { person: 'ada', with: 'bob', offset });
+    await post('conversations/read', { person: 'bob', with: 'ada', offset });
+  }
+  await dashboard.open('/timeline');
+  await expect.poll(() => exported(page, 'JSON')).toContain('"offset":2');
+  await choose(page, 'show', 'reads');
+  await expect.poll(() => exported(page, 'SVG')).toContain('a read marker');
+  await choose(page, 'show', 'reads');
+  await expect(async () => {
+    const events = JSON.parse(await exported(page, 'JSON')) as TraceEvent[];
+    const kinds = events.filter(({ node }) => node === leader).map(({ kind }) => kind);
+    const round = kinds.slice(kinds.lastIndexOf('append'));
+    expect(round).toContain('deliver');
+    expect(round.filter((kind) => kind === 'send').length).toBeLessThanOrEqual(6);
+  }).toPass({ timeout: 5_000 });
+  await expectGoodLooks(page, 'timeline-markers');
+
+  for (let n = 0; n < 600; n++) await cluster.publish('lobby', `message ${n}`);
+  await post(`nodes/${follower}/kill`);
+  await post(`nodes/${follower}/start`);
+  await expect.poll(() => exported(page, 'SVG')).toMatch(/^(?=.*replays its log).*follows/s);
+  await dashboard.pause();
+  await expect(image).toContainText(`${follower} restarted`);
+  await expect(image).toContainText('replays its log');
+  await expectGoodLooks(page, 'timeline-replay');
+});
+
 test('the slider leads back to the live view from a pause at its right end', async ({ cluster, dashboard, page }) => {
   await cluster.startNodes();
   await dashboard.open(`/timeline?at=${Date.now() + 60_000}.000`);

@@ -1,7 +1,7 @@
 //! Draws the steps and the findings of a run. Pure.
 
 use wiber_api::{
-    goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage},
+    goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, WINDOWS_MS},
     words::{head_and_tail, list},
 };
 use wiber_protocol::status::EntryMark;
@@ -46,7 +46,10 @@ pub(super) fn findings(findings: &SceneFindings, window: usize) -> Markup {
         html.push(&markup!(r#"<div class="goal-log">{}{}</div>"#, found, fetched));
     }
     if let Some(delivered) = findings.received.get(window) {
-        html.push(&orders([&findings.sent, &findings.received[0], delivered]));
+        html.push(&orders(
+            [&findings.sent, &findings.received[0], delivered],
+            window,
+        ));
     }
     html.push(&findings.rows.iter().map(row).collect::<Markup>());
     html
@@ -93,7 +96,7 @@ fn ids(messages: &[SeenMessage]) -> Vec<&str> {
 }
 
 /// Draws the orders of origin, arrival and delivery side by side. Lines cross where a message overtakes another.
-fn orders(orders: [&[SeenMessage]; 3]) -> Markup {
+fn orders(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
     let y_of = |place: usize| (place + 1) * ROW_PX - 6;
     let (mut lines, mut marks, mut spoken) = (Markup::default(), Markup::default(), Vec::new());
     for (column, title) in ["Origin", "Arrival", "Delivery"].into_iter().enumerate() {
@@ -119,7 +122,7 @@ fn orders(orders: [&[SeenMessage]; 3]) -> Markup {
     }
     markup!(
         r#"<p class="goal-outcome">{}</p><svg class="goal-orders" role="img" aria-label="{}" width="100%" height="{}">{}{}</svg><p class="goal-caption">Filled messages took the delayed link. Each window had a real subscriber.</p>"#,
-        outcome(orders[0], orders[2]),
+        outcome(orders[0], orders[2], window),
         spoken.join(" "),
         y_of(orders[0].len()) - 16,
         lines,
@@ -127,17 +130,24 @@ fn orders(orders: [&[SeenMessage]; 3]) -> Markup {
     )
 }
 
-fn outcome(sent: &[SeenMessage], delivered: &[SeenMessage]) -> String {
+fn outcome(sent: &[SeenMessage], delivered: &[SeenMessage], window: usize) -> String {
+    let with = match WINDOWS_MS[window] {
+        0 => "Without a window".to_owned(),
+        ms => format!("With a window of {ms} ms"),
+    };
     let late: Vec<_> = delivered
         .iter()
         .filter(|message| message.is_late)
         .map(|message| &*message.id)
         .collect();
     if !late.is_empty() {
-        format!("{} came too late for this window.", list(&late))
+        format!(
+            "{with}, {} came too late. Move the slider to compare.",
+            list(&late)
+        )
     } else if ids(sent) == ids(delivered) {
-        "All came in the order of their origin.".to_owned()
+        format!("{with}, all came in the order of their origin.")
     } else {
-        "All came in the order of their arrival.".to_owned()
+        format!("{with}, all came in the order of their arrival.")
     }
 }

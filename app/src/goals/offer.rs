@@ -45,7 +45,8 @@ fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool)
     } else if can_allow {
         (
             Offer::AllowFaults,
-            "This scene needs faults. They stay allowed until the gateway ends.".to_owned(),
+            "This scene needs faults, which hit the real nodes. They stay allowed until the gateway ends."
+                .to_owned(),
         )
     } else {
         (
@@ -100,7 +101,7 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
     let offer = move || state.read().0;
     let is_off = move || offer() == Offer::Nothing || operation.is_running.get();
     let is_playground = use_context().is_some_and(|IsPlayground(is)| is);
-    let asks = move || offer() == Offer::AllowFaults || (offer() == Offer::Play && !is_playground);
+    let asks = move || matches!(offer(), Offer::AllowFaults | Offer::Play) && !is_playground;
     let act = move || {
         operation.start(accept(
             offer(),

@@ -22,6 +22,7 @@ use super::{
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
     numbering::Numbering,
+    routine,
     scale::{Places, Scale},
     tell::role_in,
     trace::{EventId, Relation, Trace},
@@ -91,10 +92,12 @@ struct Drawing<'a> {
     is_at_end: bool,
 }
 
-/// Returns the events that have a lane and pass the filter.
+/// Returns the events that have a lane and pass the filter. Of a replay, only the last event remains.
 pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) -> Vec<&'a TraceEvent> {
     let mut events = address.filter.apply(known);
     events.retain(|event| lanes.iter().any(|lane| lane.name == event.node));
+    let replays = routine::replays(known);
+    events.retain(|event| !replays.iter().any(|replay| replay.covers(event)));
     events
 }
 
@@ -166,7 +169,12 @@ impl Drawing<'_> {
         }
         let numbering = Numbering::of(self.trace.events.iter().map(|event| event.lamport));
         let mut labels = writing::bases(&mut layout, &spots, &numbering, real(last_y + 38));
-        labels.extend(writing::notes(&mut layout, &spots, names));
+        labels.extend(writing::notes(
+            &mut layout,
+            &spots,
+            names,
+            &routine::notes(self.known),
+        ));
         if self.address.zoom >= 100 {
             labels.extend(writing::arrow_words(&mut layout, &arrows, &numbering));
         }

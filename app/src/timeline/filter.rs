@@ -3,6 +3,8 @@
 use wiber_api::{sort::sort_by_key, view::is_beat};
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
+use super::routine;
+
 /// Maximum number of hidden nodes in a URL. Further names are ignored.
 const HIDDEN_NODES: usize = 32;
 
@@ -113,10 +115,14 @@ impl Filter {
 
     /// Returns the events to show, in their given order.
     pub fn apply<'a>(&self, events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
-        let mut shown = if self.topic.is_empty() {
-            events.to_vec()
-        } else {
-            of_topic(events, &self.topic)
+        // Only the clients' events on all nodes tell a read marker from a message, and a loaded moment lacks hidden events.
+        let hides_markers = self.hidden_layers.contains(&Layer::Read)
+            && !self.hidden_layers.contains(&Layer::Client)
+            && self.hidden_nodes.is_empty();
+        let mut shown = match self.topic.as_str() {
+            "" if hides_markers => routine::without_own_records(events),
+            "" => events.to_vec(),
+            topic => of_topic(events, topic),
         };
         shown.retain(|event| self.allows(event));
         shown

@@ -183,14 +183,20 @@ pub fn bases(layout: &mut LabelLayout, spots: &[Spot], numbering: &Numbering, to
         .collect()
 }
 
-/// Places notes about faults, role changes and votes beside the lanes.
-pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)]) -> Vec<Label> {
+/// Places notes about faults, role changes and votes beside the lanes, and the notes of `routine` work.
+pub fn notes(
+    layout: &mut LabelLayout,
+    spots: &[Spot],
+    names: &[(String, String)],
+    routine: &[(&TraceEvent, String)],
+) -> Vec<Label> {
     let rank = |kind: EventKind| match kind {
         EventKind::Fault => Some(0),
         EventKind::Role => Some(1),
         EventKind::Vote => Some(2),
         EventKind::Publish => Some(3),
         EventKind::Deliver => Some(4),
+        EventKind::Apply => Some(5),
         _ => None,
     };
     let mut told: Vec<(u8, &Spot, &TraceEvent)> = spots
@@ -200,7 +206,10 @@ pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)
     sort_by_key(&mut told, |(rank, ..)| *rank);
     told.into_iter()
         .filter_map(|(_, spot, event)| {
-            let text = note_text(event, names)?;
+            let text = match event.kind {
+                EventKind::Apply => routine.iter().find(|note| note.0 == event)?.1.clone(),
+                _ => note_text(event, names)?,
+            };
             // If there is no room for the whole note, the reason after the colon is left out.
             let short = text.split(": ").next().unwrap_or_default().to_owned();
             let wordings = [text, short].map(|text| (text, String::new()));

@@ -19,7 +19,7 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let new = stage.other_leader().await?;
     let second = stage.publish(&new, ID, TEXT).await?;
     stage.tell(
-        &format!("Sent it again to {new}, as a sender does that has missed the answer."),
+        &format!("Sent it again to {new}, like a sender that missed the answer."),
         &[&second],
     );
     stage.revive().await?;

@@ -9,7 +9,9 @@ use wiber_protocol::status::{Fault, FaultKind};
 use super::{line::Exchange, stage::Stage};
 
 /// A successful read is timed this often, because one time of less than a millisecond is mostly noise.
-const ROUNDS: usize = 9;
+const ROUNDS: usize = 31;
+/// The number of earlier rounds, which warm the connection up and do not count.
+const WARM_UP: usize = 4;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let (node, others) = (&stage.cast.target, stage.cast.others());
@@ -49,8 +51,11 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
 /// Reads in both ways, while the cluster has acknowledged `stored` messages.
 async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
     let node = &stage.cast.target;
-    let (local, strong) = (median(stage, "local").await?, median(stage, "strong").await?);
-    stage.tell(&format!("Read from {node} in both ways."), &[&local, &strong]);
+    let [local, strong] = medians(stage).await?;
+    stage.tell(
+        &format!("Read from {node} in both ways, in turns on one warm connection."),
+        &[&local, &strong],
+    );
     Ok(ReadingRow {
         title: format!("{node} {phase}"),
         readings: vec![
@@ -60,18 +65,26 @@ async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<Read
     })
 }
 
-/// Returns the read with the median time, or the first refused one.
-async fn median(stage: &Stage, consistency: &str) -> anyhow::Result<Exchange> {
-    let (mut line, mut reads) = (stage.connect(&stage.cast.target).await?, Vec::new());
-    for _ in 0..ROUNDS {
-        let read = line.ask(&format!("READ {} --{consistency}", stage.topic)).await?;
-        if !read.is_ok() {
-            return Ok(read);
+/// Returns the local and the strong read with the median time. They take turns, so that a busy moment slows both. A
+/// refused read is returned instead, and is not repeated.
+async fn medians(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
+    let mut line = stage.connect(&stage.cast.target).await?;
+    let mut kinds = [("local", Vec::new()), ("strong", Vec::new())];
+    for _ in 0..WARM_UP + ROUNDS {
+        for (consistency, reads) in &mut kinds {
+            if reads.last().is_none_or(Exchange::is_ok) {
+                reads.push(line.ask(&format!("READ {} --{consistency}", stage.topic)).await?);
+            }
         }
-        reads.push(read);
     }
-    reads.sort_by(|one, other| one.took_ms.total_cmp(&other.took_ms));
-    Ok(reads.swap_remove(ROUNDS / 2))
+    Ok(kinds.map(|(_, reads)| median(reads)))
+}
+
+fn median(mut reads: Vec<Exchange>) -> Exchange {
+    reads.pop_if(|read| !read.is_ok()).unwrap_or_else(|| {
+        reads[WARM_UP..].sort_by(|one, other| one.took_ms.total_cmp(&other.took_ms));
+        reads.swap_remove(WARM_UP + ROUNDS / 2)
+    })
 }
 
 fn reading(label: &str, read: &Exchange, stored: u64) -> SceneReading {
@@ -81,5 +94,10 @@ fn reading(label: &str, read: &Exchange, stored: u64) -> SceneReading {
     }
     let value = format!("{} of {}", read.records, counted(stored, "message", "messages"));
     let age = if is_stale { "out of date" } else { "current" };
-    SceneReading::new(label, &value, &format!("in {took} ms, {age}")).alarm_if(is_stale)
+    SceneReading::new(
+        label,
+        &value,
+        &format!("in {took} ms (median of {ROUNDS}), {age}"),
+    )
+    .alarm_if(is_stale)
 }

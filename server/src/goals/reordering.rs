@@ -149,7 +149,10 @@ fn summary(sent: &[SeenMessage], received: &[Vec<SeenMessage>]) -> String {
         .position(|messages| order(messages) == order(sent))
     {
         Some(0) => "needed no window".to_owned(),
-        Some(place) => format!("a window of {} ms restored their order", WINDOWS_MS[place]),
+        Some(place) => format!(
+            "the narrowest window that restored their order was {} ms",
+            WINDOWS_MS[place]
+        ),
         None => "no window was wide enough to restore their order".to_owned(),
     };
     format!("The messages arrived as {}, and {cure}.", order(&received[0]))
@@ -167,7 +170,10 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         let told = |orders: [&str; 3]| summary(&of("A B"), &orders.map(of));
-        assert!(told(["B A", "A B", "A B"]).contains("as B A, and a window of 50 ms"));
+        assert!(
+            told(["B A", "A B", "A B"])
+                .contains("as B A, and the narrowest window that restored their order was 50 ms")
+        );
         assert!(told(["B A"; 3]).contains("no window was wide enough"));
         assert!(told(["A B"; 3]).contains("needed no window"));
     }

@@ -18,12 +18,14 @@ use super::{
     SharedRun,
     line::{Exchange, Line, ms_since},
 };
-use crate::{faults::Faults, own_cluster::OwnCluster};
+use crate::{cluster::now_ms, faults::Faults, own_cluster::OwnCluster};
 
 /// The description of a scene's topic. No topic without it is deleted.
 const MARK: &str = "a scene of the Goals page";
 /// A scene deletes at most this many topics that crashed gateways left behind.
 const LEFTOVERS: u64 = 100;
+/// A younger topic may belong to a scene that another gateway still plays. The rest is room for clocks that differ.
+const LEFTOVER_AGE_S: i64 = 600;
 /// How long a scene waits for one thing to happen, and how often it looks.
 const PATIENCE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,7 +40,7 @@ struct Changes {
 
 pub(super) struct Stage {
     pub cast: Cast,
-    /// The name of the scene's topic, which has a random part.
+    /// The name of the scene's topic, which has the Unix time and a random part.
     pub topic: String,
     faults: Faults,
     client: Client,
@@ -47,11 +49,19 @@ pub(super) struct Stage {
     changes: Mutex<Changes>,
 }
 
+fn is_left_over(topic: &str) -> bool {
+    let began_s = topic
+        .split(['.', '-'])
+        .nth(1)
+        .and_then(|time| time.parse::<i64>().ok());
+    began_s.is_some_and(|began_s| began_s < now_ms() / 1_000 - LEFTOVER_AGE_S)
+}
+
 impl Stage {
     pub(super) fn new(faults: Faults, client: Client, cast: Cast, run: SharedRun) -> Self {
         Self {
             cast,
-            topic: format!("scene.{:08x}", rand::random::<u32>()),
+            topic: format!("scene.{}-{:08x}", now_ms() / 1_000, rand::random::<u32>()),
             faults,
             client,
             run,
@@ -89,7 +99,9 @@ impl Stage {
             .topics_page_detailed(Some("scene.*"), None, LEFTOVERS)
             .await?
         {
-            if old.settings.is_some_and(|settings| settings.description == MARK) {
+            if old.settings.is_some_and(|settings| settings.description == MARK)
+                && is_left_over(&old.line.topic)
+            {
                 client.delete_topic(&old.line.topic).await?;
             }
         }
@@ -151,7 +163,7 @@ impl Stage {
             }
             ensure!(
                 began.elapsed() < PATIENCE,
-                "waited {PATIENCE:?} in vain for {what}"
+                "timed out after {PATIENCE:?} waiting for {what}"
             );
             sleep(POLL_INTERVAL).await;
         }
