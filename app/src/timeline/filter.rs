@@ -115,10 +115,7 @@ impl Filter {
 
     /// Returns the events to show, in their given order.
     pub fn apply<'a>(&self, events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
-        // Only the clients' events on all nodes tell a read marker from a message, and a loaded moment lacks hidden events.
-        let hides_markers = self.hidden_layers.contains(&Layer::Read)
-            && !self.hidden_layers.contains(&Layer::Client)
-            && self.hidden_nodes.is_empty();
+        let hides_markers = self.hidden_layers.contains(&Layer::Read);
         let mut shown = match self.topic.as_str() {
             "" if hides_markers => routine::without_own_records(events),
             "" => events.to_vec(),

@@ -3,19 +3,12 @@
 
 use wiber_api::{sort::sort_by_key, words::grouped};
 use wiber_protocol::{
+    conversation::MARKERS_TOPIC,
     event::{EventKind, Leg, RpcKind, TraceEvent},
-    topic_op::CONVERSATION_PREFIX,
 };
-
-use super::window::between;
 
 /// This many apply events in a row are drawn as one.
 const LONG_RUN: usize = 8;
-/// With this many events of clients within [`BUSY_US`] of a moment, sampling may have left out others.
-const BUSY_EVENTS: usize = 80;
-const BUSY_US: i64 = 1_000_000;
-/// An open page marks a direct message as read within this time.
-const MARKED_US: i64 = 5_000_000;
 
 /// Apply events of one process, with no append or commit in between.
 pub struct Replay<'a> {
@@ -64,64 +57,22 @@ fn have_common_records(one: &TraceEvent, other: &TraceEvent) -> bool {
     both.is_some_and(|(one, other)| one[0] <= other[1] && other[0] <= one[1])
 }
 
-/// Returns the first apply event of each entry whose records a node wrote itself, in the order of the log. The trace
-/// names no topic for an entry. So these are the entries that follow no publish, and of which no client was told.
-/// A NATS stream's messages look the same, so only two entries count for each recent direct message.
+/// Returns the first apply event of each entry that has only read markers, in the order of the log.
 fn own_entries<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
-    let mut clients = events.to_vec();
-    clients.retain(|event| matches!(event.kind, EventKind::Publish | EventKind::Deliver));
-    let (mut unasked, mut own) = (Vec::new(), Vec::new());
-    // A publish may have come just before the trace begins.
-    let (mut is_asked, mut appended, mut applied) = (true, 0, 0);
-    let (mut markers_due, mut due_until_us) = (0, 0);
-    for &event in events {
-        match (event.kind, event.log_index) {
-            (EventKind::Publish, _) => {
-                is_asked = true;
-                if event
-                    .topic
-                    .as_ref()
-                    .is_some_and(|topic| topic.starts_with(CONVERSATION_PREFIX))
-                {
-                    markers_due = if event.corrected_us < due_until_us {
-                        markers_due + 2
-                    } else {
-                        2
-                    };
-                    due_until_us = event.corrected_us + MARKED_US;
-                }
-            }
-            (EventKind::Append, Some(index)) if index > appended => {
-                let first = event.first_index.unwrap_or(index);
-                if !is_asked && first == appended + 1 {
-                    unasked.extend(first..=index);
-                }
-                (is_asked, appended) = (false, index);
-            }
-            (EventKind::Apply, Some(index)) if index > applied => {
-                applied = index;
-                let near = between(
-                    &clients,
-                    (event.corrected_us - BUSY_US, event.corrected_us + BUSY_US),
-                );
-                if event.record_lamports.is_some()
-                    && markers_due > 0
-                    && event.corrected_us < due_until_us
-                    && unasked.binary_search(&index).is_ok()
-                    && near.len() < BUSY_EVENTS
-                    && !near.iter().any(|client| have_common_records(client, event))
-                {
-                    own.push(event);
-                    markers_due -= 1;
-                }
-            }
-            _ => {}
+    let (mut own, mut applied) = (events.to_vec(), None);
+    own.retain(|event| {
+        let is_next = event.kind == EventKind::Apply
+            && event.detail.as_deref() == Some(MARKERS_TOPIC)
+            && event.log_index > applied;
+        if is_next {
+            applied = event.log_index;
         }
-    }
+        is_next
+    });
     own
 }
 
-/// Leaves out the events and RPCs that concern only the nodes' own records.
+/// Leaves out the events and RPCs that concern only read markers.
 pub fn without_own_records<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
     let own = own_entries(events);
     let entries: Vec<u64> = own.iter().filter_map(|event| event.log_index).collect();
@@ -174,7 +125,7 @@ pub fn notes<'a>(events: &[&'a TraceEvent]) -> Vec<(&'a TraceEvent, String)> {
         ));
     }
     for event in own_entries(events) {
-        notes.push((event, "probably a read marker".to_owned()));
+        notes.push((event, "a read marker".to_owned()));
     }
     notes
 }
@@ -184,30 +135,15 @@ mod tests {
     use super::{super::sample::Sample, *};
 
     #[test]
-    fn an_entry_stays_if_a_client_may_have_published_it() {
-        use EventKind::{Append, Apply, Deliver, Publish};
-        let is_hidden_after = |topic: &str, steps: &[(EventKind, u64)]| {
-            let mut sample = Sample::default();
-            sample.mark("n1", Publish);
-            sample.entry("n1", Append, 1);
-            for (kind, index) in steps {
-                sample.entry("n1", *kind, *index);
-            }
-            let mut events = sample.events();
-            events[0].topic = Some(topic.to_owned());
-            for event in &mut events {
-                event.record_lamports = event.log_index.map(|index| [index; 2]);
-            }
-            without_own_records(&events.iter().collect::<Vec<_>>()).len() < events.len()
-        };
-        assert!(!is_hidden_after("lobby", &[(Append, 2), (Apply, 2)]));
-        let is_hidden = |steps: &[(EventKind, u64)]| is_hidden_after("dm:a:b", steps);
-        assert!(is_hidden(&[(Append, 2), (Apply, 2)]));
-        assert!(!is_hidden(&[(Publish, 0), (Append, 2), (Apply, 2)]));
-        assert!(!is_hidden(&[(Append, 2), (Apply, 2), (Deliver, 2)]));
-        assert!(!is_hidden(&[(Append, 3), (Apply, 3)]));
-        assert!(!is_hidden(
-            &[vec![(Deliver, 1); BUSY_EVENTS], vec![(Append, 2), (Apply, 2)]].concat()
-        ));
+    fn only_an_entry_that_its_node_calls_a_marker_is_hidden() {
+        let mut sample = Sample::default();
+        for index in [1, 2] {
+            sample.entry("n1", EventKind::Append, index);
+            sample.entry("n1", EventKind::Apply, index);
+        }
+        let mut events = sample.events();
+        events[3].detail = Some(MARKERS_TOPIC.to_owned());
+        let all: Vec<_> = events.iter().collect();
+        assert_eq!(without_own_records(&all), all[..2]);
     }
 }

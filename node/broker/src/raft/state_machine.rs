@@ -12,8 +12,8 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
-    entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
-    upkeep::Upkeep,
+    conversation::MARKERS_TOPIC, entry::Entry, event::EventKind, ids, membership::Membership, record::Batch,
+    rpc::PublishOutcome, upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,
@@ -130,6 +130,12 @@ impl StateMachine {
             .entries(EventKind::Apply, at.term, at.index..=at.index, |event| {
                 event.records = u32::try_from(applied.outcomes.len()).ok();
                 event.record_lamports = record_lamports(&applied.outcomes);
+                if let Change::Records(Batch { records, .. }) = &change
+                    && !records.is_empty()
+                    && records.iter().all(|record| *record.topic == *MARKERS_TOPIC)
+                {
+                    event.detail = Some(MARKERS_TOPIC.to_owned());
+                }
             });
         if let Change::Records(batch) = &change {
             self.deliveries

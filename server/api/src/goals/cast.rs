@@ -95,9 +95,9 @@ mod tests {
         short[2] = gone("n3", true);
         cut(&mut bridged, 1, "n3");
         frozen[1].frozen = true;
-        for nodes in [short, bridged, frozen, ["n1", "n2", "n3"].map(blank)] {
+        for nodes in [&short, &bridged, &frozen, &["n1", "n2", "n3"].map(blank)] {
             for (name, scene) in Scene::NAMED {
-                assert!(Cast::of(scene, &nodes, None).is_err(), "{name}: {nodes:?}");
+                assert!(Cast::of(scene, nodes, None).is_err(), "{name}: {nodes:?}");
             }
         }
     }
