@@ -88,7 +88,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
     isWorking = false;
     await workers;
   }
-  await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText('Queues');
+  await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText(['Queues', 'Overview']);
   await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-12.*smtp is down/s);
   await page.getByRole('region', { name: 'Errors by kind' }).getByRole('link').click();
   await page.getByText('In the log', { exact: true }).click();
