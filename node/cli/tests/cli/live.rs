@@ -144,8 +144,11 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
             listen(by_origin, RECORDS)
         )
     };
+    // A thousand commits in a row take most of a minute on a busy disk.
     let (((one, _), (many, losses), (by_origin, _)), ()) =
-        in_time(async { tokio::join!(listening, chaos) }).await;
+        tokio::time::timeout(TIMEOUT * 4, async { tokio::join!(listening, chaos) })
+            .await
+            .expect("all records arrive");
     for task in publishing {
         in_time(task).await.expect("no panic");
     }

@@ -12,7 +12,7 @@ use super::{
 /// The requests of the table "Who may do what" that get no line, by their start. All others must get one.
 /// The table's `POST /restore` is empty. Only the request that begins or gives up a restore gets a line.
 const ROUTINE: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
-    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
+    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
 /// Reads the first node's audit lines, without their times and colours.
 struct Lines<'a> {
