@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep, timeout},
 };
@@ -14,7 +15,8 @@ use wiber_api::{
     injected,
     service::ServiceError,
 };
-use wiber_client::Client;
+use wiber_client::{Client, NodeSpec, Outside};
+use wiber_protocol::status::Role;
 
 use super::Faults;
 
@@ -80,6 +82,15 @@ impl Player {
             heal(&self.faults, &scenario).await;
             return Err(error);
         }
+        // A partition is followed by a scenario without faults.
+        for node in self.faults.cluster.view().nodes {
+            let leads = node
+                .live_status()
+                .is_some_and(|status| status.role == Role::Leader);
+            if scenario.faults.is_empty() && leads && node.takes_part() {
+                tokio::spawn(timeout(RECOVERY_TIMEOUT, publish_at(node.spec())));
+            }
+        }
         let length = Duration::from_secs(scenario.seconds);
         let begun = Playback {
             scenario: scenario.clone(),
@@ -129,6 +140,22 @@ async fn heal_early(healer: Option<(JoinHandle<()>, CancellationToken)>) {
     early.cancel();
     if let Err(error) = task.await {
         tracing::error!(%error, "the task that heals a scenario failed");
+    }
+}
+
+/// Sends one message straight to a leader, where it becomes a doomed entry if that leader was just cut off. The timed
+/// publishes may go through a node on the other side.
+async fn publish_at(leader: NodeSpec) {
+    let sending = async {
+        let (mut incoming, mut outgoing) = Outside::connect(&wiber_net::login::connector(), &leader).await?;
+        outgoing
+            .write_all(format!("PUB {TOPIC} test message for {}\n", leader.id).as_bytes())
+            .await?;
+        outgoing.flush().await?;
+        incoming.read_u8().await
+    };
+    if let Err(error) = sending.await {
+        tracing::warn!("{} did not answer a test message: {error}", leader.id);
     }
 }
 
