@@ -78,12 +78,13 @@ fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<Strin
         StoredValue::new(0),
     );
     Effect::new(move |_| {
-        let seen = seat.seen.get();
+        // A request can fail after another one has moved the marker, so its end always runs this again.
+        let (seen, is_busy) = (seat.seen.get(), is_marking.get());
         if seen <= read.get() {
             marked.set_value(0);
             return failure.set(String::new());
         }
-        if is_marking.get() || seen == marked.get_value() {
+        if is_busy || seen == marked.get_value() {
             return;
         }
         is_marking.set(true);
