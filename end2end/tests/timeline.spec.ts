@@ -209,7 +209,9 @@ test('read markers and a replay leave room for what the user did', async ({ clus
   for (let n = 0; n < 600; n++) await cluster.publish('lobby', `message ${n}`);
   await post(`nodes/${follower}/kill`);
   await post(`nodes/${follower}/start`);
-  await expect.poll(() => exported(page, 'SVG')).toMatch(/^(?=.*replays its log).*follows/s);
+  // A role's label is drawn only where it finds room, so this waits for its event.
+  await expect.poll(() => exported(page, 'JSON')).toContain('"kind":"role"');
+  await expect.poll(() => exported(page, 'SVG')).toContain('replays its log');
   await dashboard.pause();
   await expect(image).toContainText(`${follower} restarted`);
   await expect(image).toContainText('replays its log');
