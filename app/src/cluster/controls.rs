@@ -34,7 +34,7 @@ pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts)
     controls(id, node, facts, BUTTONS, "Control")
 }
 
-/// Renders one button for each of `buttons`, which returns the action that it offers in the node's state.
+/// Renders a node's buttons. Each function in `buttons` chooses one button's action from the node's state.
 pub(super) fn controls(
     id: StoredValue<String>,
     node: Memo<NodeView>,

@@ -78,7 +78,7 @@ fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<Strin
         StoredValue::new(0),
     );
     Effect::new(move |_| {
-        // A request can fail after another one has moved the marker, so its end always runs this again.
+        // Track `is_marking` before any return, so that the error of a request that fails late is cleared.
         let (seen, is_busy) = (seat.seen.get(), is_marking.get());
         if seen <= read.get() {
             marked.set_value(0);
