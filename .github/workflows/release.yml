@@ -1,4 +1,4 @@
-# Publishes Wiber when a tag such as v0.3.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
+# Publishes Wiber when a tag such as v0.4.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
 # The logic is in ./dev and config/package/release. docs/releasing.md says what to set up first.
 name: release
 
@@ -44,8 +44,8 @@ jobs:
       - if: matrix.runner == 'ubuntu-24.04'
         run: WIBER_BINARIES="$PWD/target/shipped" ./dev docs
       - if: matrix.runner == 'ubuntu-24.04'
-        uses: actions/upload-pages-artifact@v4
-        with: { path: target/site, retention-days: 30 }
+        uses: actions/upload-artifact@v6
+        with: { name: site, path: target/site, overwrite: true }
 
   publish:
     needs: build
@@ -54,26 +54,27 @@ jobs:
     permissions:
       contents: write
       packages: write
+      id-token: write
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
       - uses: actions/setup-node@v6
-        with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
+        # Trusted publishing needs npm 11.5.1. `registry-url` would add a dummy token, which check-npm takes for a login.
+        with: { node-version: "^24.5" }
       - uses: actions/download-artifact@v7
         with: { pattern: bundle-*, path: target/bundles, merge-multiple: true }
       - run: pip install -r config/package/requirements.txt
       - run: config/package/release gather
       - run: config/package/release image
+      - run: config/package/release check-npm
+      - if: github.event_name == 'push'
+        run: config/package/release upload-npm
       - if: github.event_name == 'push'
         run: config/package/release upload-pypi
         env:
           TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
-      - if: github.event_name == 'push'
-        run: config/package/release upload-npm
-        env:
-          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
       - if: github.event_name == 'push'
         run: |
           buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
@@ -94,5 +95,11 @@ jobs:
       name: github-pages
       url: ${{ steps.pages.outputs.page_url }}
     steps:
+      - uses: actions/download-artifact@v7
+        with: { name: site, path: site }
+      # The deployment fails if two attempts have left artifacts with one name.
+      - uses: actions/upload-pages-artifact@v4
+        with: { name: "pages-${{ github.run_attempt }}", path: site }
       - id: pages
         uses: actions/deploy-pages@v4
+        with: { artifact_name: "pages-${{ github.run_attempt }}" }

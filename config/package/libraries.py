@@ -8,6 +8,7 @@ import base64
 import hashlib
 import io
 import json
+import os
 import platform
 import subprocess
 import sys
@@ -62,6 +63,10 @@ def write_wheel(
 
 
 def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> None:
+    # npm compares the repository with the one that publishes. A repeated release compares the commit.
+    if repository := os.environ.get("GITHUB_REPOSITORY"):
+        source = {"type": "git", "url": f"git+https://github.com/{repository}.git"}
+        manifest = manifest | {"repository": source, "gitHead": os.environ["GITHUB_SHA"]}
     files = files | read(ROOT, "LICENSE-*") | {"package.json": json.dumps(manifest, indent=2).encode()}
     out.mkdir(parents=True, exist_ok=True)
     with tarfile.open(out / f"{manifest['name']}-{manifest['version']}.tgz", "w:gz", compresslevel=6) as package:

@@ -53,6 +53,8 @@ def stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Works in an empty folder, and returns a folder whose scripts replace the machine's programs."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{Path(sys.executable).parent}", prepend=os.pathsep)
+    monkeypatch.setenv("GITHUB_REPOSITORY", "Owner/wiber")
+    monkeypatch.setenv("GITHUB_SHA", "this")
     return tmp_path / "bin"
 
 
@@ -97,6 +99,7 @@ def test_npm_takes_only_the_package_of_its_platform_from_a_registry() -> None:
                 file = package.extractfile("package/package.json")
                 assert file
                 manifest = json.load(file) | {"dist": {"tarball": f"{url}/{path.name}"}}
+            assert manifest["repository"]["url"] == "git+https://github.com/Owner/wiber.git"
             listing = {"name": manifest["name"], "dist-tags": {"latest": VERSION}, "versions": {VERSION: manifest}}
             (folder / manifest["name"]).write_text(json.dumps(listing))
         threading.Thread(target=registry.serve_forever, daemon=True).start()
@@ -112,9 +115,43 @@ def test_npm_takes_only_the_package_of_its_platform_from_a_registry() -> None:
             registry.shutdown()
 
 
+def write_npm(stand_ins: Path, case: str) -> None:
+    others = 'view*) echo E404; exit 1 ;; *) basename "$2" >>uploaded'
+    write_script(stand_ins / "npm", f'case "$*" in {case} ;; {others} ;; esac')
+
+
+@pytest.mark.parametrize(
+    ("step", "case", "cause"),
+    [
+        ("upload-npm", "view*darwin*gitHead) echo other", "from the commit other"),
+        ("upload-npm", "view*version) echo 10.0.0", "the latest release"),
+        ("upload-npm", "view*darwin*) echo E503; exit 1", "E503"),
+        ("check-npm", "*) echo This command requires you to be logged in", "trust-npm"),
+    ],
+)
+def test_a_release_in_doubt_uploads_nothing(stand_ins: Path, step: str, case: str, cause: str) -> None:
+    write_npm(stand_ins, case)
+    done = release(step)
+    assert (done.returncode, cause in done.stderr, Path("uploaded").exists()) == (1, True, False)
+
+
+@pytest.mark.parametrize(
+    ("view", "calls"),
+    [
+        ("echo release not found; exit 1", "view create upload edit"),
+        ("echo true", "view upload edit"),
+        ("echo false", "view"),
+        ("echo HTTP 502; exit 1", "view"),
+    ],
+)
+def test_only_a_draft_on_github_gets_files(stand_ins: Path, view: str, calls: str) -> None:
+    write_script(stand_ins / "gh", f'echo "$2" >>calls; if [ "$2" = view ]; then {view}; fi')
+    assert release("upload-github").returncode == ("502" in view)
+    assert Path("calls").read_text().split() == calls.split()
+
+
 def test_a_repeated_upload_to_npm_adds_what_is_missing_with_the_platforms_first(stand_ins: Path) -> None:
-    has_linux = f'case "$*" in view*linux*) echo {VERSION} ;; view*) exit 1 ;; *) basename "$2" >>uploaded ;; esac'
-    write_script(stand_ins / "npm", has_linux)
+    write_npm(stand_ins, "view*linux*gitHead) echo this")
     assert shutil.which("npm") == str(stand_ins / "npm")
     assert release("upload-npm").returncode == 0
     names = ["wiber-server-darwin-x64", "wiber-server-darwin-arm64", "wiber-server", "wiber"]
