@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write};
 
+use wiber_protocol::text::controls_terminal;
+
 #[derive(Clone, Copy)]
 pub enum Kind {
     Gauge,
@@ -41,14 +43,40 @@ impl Page {
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(name);
         for (i, (label, text)) in labels.iter().enumerate() {
-            let text = text
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n");
+            let text = label_value(text);
             let open = if i == 0 { '{' } else { ',' };
             let _ = write!(self.text, "{open}{label}=\"{text}\"");
         }
         let close = if labels.is_empty() { "" } else { "}" };
         let _ = writeln!(self.text, "{close} {value}");
+    }
+}
+
+/// Escapes a label's value. The format has no escape for most control characters, so they become text such as `\u{1b}`.
+/// The backslash of a `\u{` is spelled out, too, so that two values never become one series.
+fn label_value(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for (at, c) in text.char_indices() {
+        if (controls_terminal(c) && c != '\n') || text[at..].starts_with("\\u{") {
+            out.push('\\');
+            out.extend(c.escape_unicode());
+        } else if matches!(c, '\\' | '"' | '\n') {
+            out.extend(c.escape_default());
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::label_value;
+
+    #[test]
+    fn a_label_has_no_control_character_and_stays_distinct() {
+        assert_eq!(label_value("ü\"\\\n"), r#"ü\"\\\n"#);
+        assert_eq!(label_value("\x1b\r\0\u{202e}"), r"\\u{1b}\\u{d}\\u{0}\\u{202e}");
+        assert_eq!(label_value(r"\u{1b}"), r"\\u{5c}u{1b}");
     }
 }
