@@ -2,7 +2,7 @@
 # The tests that take too long for `./dev test --all`, or need other builds.
 
 # Every later version must run beside these releases, and open their data.
-releases="a2336d8 df23b53e cb5e3030 6999ccec"
+releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9"
 
 # The searches of `./dev test`, at the sizes that find rare faults.
 trials() {
@@ -15,11 +15,15 @@ trials() {
   need_library_tools
   step orders "1,000 orders with steps, while workers and leaders are killed" \
     env WIBER_ORDERS=1000 pytest --quiet -rP --show-capture=stdout -p no:cacheprovider node/sdk/tests/test_orders.py
+  step typescript-build "Compiling the TypeScript library" build_typescript
+  step following "Changing the cluster under running programs" \
+    env WIBER_FOLLOWING=1 pytest --quiet --numprocesses 3 -p no:cacheprovider node/sdk/tests/test_following.py
   step fuzz "Fuzzing the client port" env WIBER_FUZZ_SESSIONS=10000 cargo test $locked $validated --test sim fuzz::
   step restored "Simulating 200 clusters with restored folders" "$programs/wiber-sim" --restored --seeds 200
   step filling "Simulating 100 clusters with full disks" "$programs/wiber-sim" --filling --seeds 100
   step full-queue "Simulating 200 queues on full disks" "$programs/wiber-sim" --full-queue --seeds 200
   step steps "Simulating 300 clusters with steps and children" "$programs/wiber-sim" --steps --seeds 300
+  step pairs "Simulating 180 clusters with pairs of features" "$programs/wiber-sim" --pairs --seeds 180
   step restore-queue "Simulating 300 restores of a queue" "$programs/wiber-sim" --restore-queue --seeds 300
   step sim "Simulating 1,000 clusters" "$programs/wiber-sim" --seeds 1000
   finish
@@ -123,11 +127,12 @@ upgrade_from() {
   if git merge-base --is-ancestor df23b53e "$commit"; then
     format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
   fi
-  for other in 1 2 3 4; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
+  [ "$format" -ge 4 ] || skipped="--skip since_format_4"
+  for other in 1 2 3 4 5; do [ "$other" = "$format" ] || skipped="$skipped --skip from_format_$other"; done
   step "upgrade-$commit" "Upgrading a cluster of $1 node by node, and going back" \
     env WIBER_RELEASED_NODE="$node" WIBER_RELEASED_FORMAT="$format" cargo test $locked --test node upgrade:: -- --ignored $skipped
   # The libraries for Python and TypeScript came with format 4.
-  if [ "$format" = 4 ]; then pair_libraries "$commit" "$node"; fi
+  if [ "$format" -ge 4 ]; then pair_libraries "$commit" "$node"; fi
 }
 
 # pair_libraries COMMIT NODE

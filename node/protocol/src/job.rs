@@ -18,6 +18,8 @@ use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the records of jobs.
 pub const JOBS_FORMAT: u32 = 5;
+/// The first log format that keeps the promises of children and unique names together with all other features.
+pub const FLOWS_FORMAT: u32 = 6;
 
 /// The header with a job's name.
 pub const HEADER_JOB_NAME: &str = "job-name";

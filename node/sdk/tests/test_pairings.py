@@ -81,13 +81,14 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
     programs = {name: run(name) for name in LIBRARIES}
     play()
     if upgrades:
+        released_format = nodes.ask("FORMAT")
         for at in range(3):
             play(functools.partial(nodes.kill, at))
             nodes.start(at)
         # The first job of the next rounds runs through the switch.
         (nodes.folder / "hold-16").touch()
         play()
-        assert nodes.ask("FORMAT") == ["OK format 4"]
+        assert nodes.ask("FORMAT") == released_format
         play(nodes.switch_format)
         # A library learns of the switch within five seconds.
         time.sleep(6)

@@ -9,7 +9,7 @@ use crate::entry::{MAX_ENTRY_BYTES, Stamp};
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
 pub(crate) const FIRST_VERSION: u32 = 1;
 /// All versions have the layout of version 1, see [`crate::Log::raise_version`].
-pub const NEWEST_VERSION: u32 = 5;
+pub const NEWEST_VERSION: u32 = 6;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 128;
 pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFRM");
 pub(crate) const FRAME_HEADER_BYTES: usize = 48;

@@ -6,6 +6,7 @@ mod format_1;
 pub(crate) mod format_2;
 pub(crate) mod format_3;
 pub(crate) mod format_4;
+pub(crate) mod format_5;
 
 use std::{fs, path::Path};
 

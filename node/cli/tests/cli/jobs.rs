@@ -226,7 +226,7 @@ fn lines_are_added_in_order_up_to_the_first_bad_one() {
 
 #[test]
 fn a_result_that_is_too_large_leaves_its_job_done_in_any_format() {
-    for format in ["4", "5"] {
+    for format in ["4", "6"] {
         let cluster = cluster_in_format(format);
         let _worker = worker(&cluster, "", "echo >> runs; head -c $(cat) /dev/zero");
         for bytes in [1_500_000, 2 << 20, 9 << 20] {

@@ -1,6 +1,10 @@
 //! The library's worker loop, with a real node: blocked handlers, kinds of errors, and messages that are refused.
 
-use std::{sync::mpsc, thread, time::Duration};
+use std::{
+    sync::{Arc, OnceLock, mpsc},
+    thread,
+    time::Duration,
+};
 
 use tokio::sync::oneshot;
 use wiber_client::{JobError, JobResults, Publish, RecordDetails};
@@ -75,6 +79,52 @@ fn a_blocked_runtime_keeps_its_job_and_never_starts_one_that_went_to_another_wor
 }
 
 #[test]
+fn a_handler_that_cannot_be_stopped_keeps_its_unique_name() {
+    let (cluster, runtime) = (Cluster::start(1), tokio::runtime::Runtime::new().unwrap());
+    cluster.ok("queues set q --ack-timeout 2s --max-deliveries 1");
+    let (queue, release) = (
+        runtime.block_on(async { client(&cluster) }).queue("q"),
+        Arc::new(OnceLock::new()),
+    );
+    let released = release.clone();
+    let handler = move |job: RecordDetails| {
+        let released = released.clone();
+        async move {
+            if job.text == "stuck" {
+                tokio::task::block_in_place(|| wait_for("the release", TIMEOUT, || released.get().copied()));
+            }
+            Ok(released.get().is_some().to_string())
+        }
+    };
+    runtime.spawn(
+        queue
+            .worker()
+            .parallel(4)
+            .max_run(Duration::from_secs(1))
+            .run(handler),
+    );
+    for name in ["cancelled", "overrun"] {
+        cluster.ok(&format!("jobs add q stuck --id {name} --unique {name}"));
+    }
+    await_count(&cluster, "running", 2);
+    cluster.ok("jobs cancel q cancelled");
+    for name in ["cancelled", "overrun"] {
+        cluster.ok(&format!(
+            "jobs add q x --id after-{name} --unique {name} --on-duplicate replace"
+        ));
+    }
+    // This job is due after the deadlines of the first two.
+    cluster.ok("jobs add q x --delay 4s --wait --timeout 1m");
+    release.set(()).unwrap();
+    for name in ["cancelled", "overrun"] {
+        assert_eq!(
+            cluster.ok(&format!("jobs wait q after-{name} --timeout 1m")),
+            "true"
+        );
+    }
+}
+
+#[test]
 fn an_attempt_names_the_process_and_the_type_of_its_error() {
     let cluster = Cluster::start(1);
     let _worker = worker(&cluster, |job| {
@@ -95,7 +145,7 @@ fn an_attempt_names_the_process_and_the_type_of_its_error() {
 
 #[test]
 fn a_message_that_is_refused_for_good_does_not_run_its_job_again() {
-    for format in ["4", "5"] {
+    for format in ["4", "6"] {
         let cluster = cluster_in_format(format);
         cluster.ok("queues set q --backoff 0");
         cluster.ok("pub out x --id taken");

@@ -227,7 +227,7 @@ fn the_limit_of_ended_jobs_waits_for_format_5_and_reaching_it_is_no_warning() {
     cluster.stop(0);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
     cluster.start();
-    await_status(&cluster, "/open_log_format", &5.into());
+    await_status(&cluster, "/open_log_format", &NEWEST_LOG_FORMAT.into());
     assert_eq!(cluster.status(0).unwrap().get("ended_jobs"), None);
     cluster.switch_format();
     await_status(&cluster, "/ended_jobs", &json!({"used": 0, "max": 1}));

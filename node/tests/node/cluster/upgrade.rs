@@ -16,7 +16,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use self::{members::Members, served::Served};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::{format_2, format_3, format_4},
+    released::{format_2, format_3, format_4, format_5},
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::rows, wait_for},
 };
 
@@ -223,11 +223,19 @@ fn from_format_4_queues_lanes_and_schedules_survive_the_upgrade() {
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
-fn from_format_4_a_new_cluster_with_a_released_member_begins_in_that_format() {
+fn from_format_5_steps_children_and_unique_names_survive_the_upgrade() {
+    let mut cluster = Cluster::open_released_with(format_5::ARCHIVE, &released());
+    upgrade_under_load(&mut cluster);
+    format_5::check(&cluster);
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn since_format_4_a_new_cluster_with_a_released_member_begins_in_that_format() {
     let mut cluster = configured(3);
     (0..2).for_each(|at| cluster.start_node(at));
     cluster.use_binary(released());
     cluster.start_node(2);
     cluster.publish_surely("t", "1");
-    cluster.await_log_format(4);
+    cluster.await_log_format(released_format());
 }

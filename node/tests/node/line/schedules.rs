@@ -266,7 +266,7 @@ fn before_format_5_a_schedule_is_stored_only_as_earlier_releases_read_it() {
     cluster.start();
     cluster.await_answer(0, &format!("SCHEDULE {last}"), &format!("{refusal}, so run"));
     cluster.switch_format();
-    cluster.await_log_format(5);
+    cluster.await_log_format(wiber_protocol::upkeep::NEWEST_LOG_FORMAT);
     assert_eq!(
         set(&mut cluster.conn(0), weekend).cron.as_deref(),
         Some("0 9 * * sat-sun")

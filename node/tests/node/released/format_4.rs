@@ -29,33 +29,38 @@ fn the_folders_of_6999ccec_and_a_new_backup_are_kept_in_the_newest_log_format() 
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.switch_format();
     check_queues(&cluster, &expected_json(ARCHIVE)["answers"]);
-    check_with(&restored_from(cluster, 3), acknowledge_by_offset);
+    check_with(&restored_from(cluster, 3), ARCHIVE, TOPICS, acknowledge_by_offset);
 }
 
 #[test]
 fn a_backup_by_6999ccec_is_restored() {
     let unpacked = unpack_released(ARCHIVE);
     let cluster = restored_from_file(&unpacked.path().join("backup.wiber"), 3);
-    check_with(&cluster, acknowledge_by_offset);
+    check_with(&cluster, ARCHIVE, TOPICS, acknowledge_by_offset);
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
 pub(crate) fn check(cluster: &Cluster) {
-    check_with(cluster, finish);
-    let receipts = &expected_json(ARCHIVE)["receipts"];
+    check_folders(cluster, ARCHIVE, TOPICS);
+}
+
+/// Like [`check`], for any archive that has this data among its `topics`.
+pub(super) fn check_folders(cluster: &Cluster, archive: &str, topics: usize) {
+    check_with(cluster, archive, topics, finish);
+    let receipts = &expected_json(archive)["receipts"];
     for ending in ENDINGS {
         let receipt = receipts[ending][1].as_str().expect("a receipt");
         continue_queues(&mut cluster.conn(cluster.wait_for_leader()), ending, receipt);
     }
 }
 
-fn check_with(cluster: &Cluster, end_job: EndJob) {
-    let mut expected = expected_json(ARCHIVE);
+pub(super) fn check_with(cluster: &Cluster, archive: &str, topics: usize, end_job: EndJob) {
+    let mut expected = expected_json(archive);
     check_queues(cluster, &expected["answers"]);
     for ending in ENDINGS {
         expected["receipts"][ending] = expected["receipts"][ending][0].take();
     }
-    format_3::check_with(cluster, &expected, TOPICS, end_job);
+    format_3::check_with(cluster, &expected, topics, end_job);
 }
 
 fn check_queues(cluster: &Cluster, answers: &Value) {
@@ -96,7 +101,7 @@ fn continue_queues(conn: &mut Conn, ending: &str, receipt: &str) {
 
 /// Returns the JSON of an answer `OK <word> <JSON>`.
 #[track_caller]
-fn document(conn: &mut Conn, command: &str) -> Value {
+pub(super) fn document(conn: &mut Conn, command: &str) -> Value {
     let answer = conn.ask(command);
     let json = answer.strip_prefix("OK ").and_then(|rest| rest.split_once(' '));
     serde_json::from_str(json.expect(&answer).1).expect(&answer)

@@ -148,6 +148,6 @@ fn format_4_refuses_them_and_does_not_switch() {
         cluster.await_answer(0, &format!("SCHEDULE s --queue a {rest}"), "ERR needs_upgrade ");
     }
     cluster.switch_format();
-    cluster.await_log_format(5);
+    cluster.await_log_format(wiber_protocol::upkeep::NEWEST_LOG_FORMAT);
     assert_eq!(set(&mut cluster.conn(0), "s --queue a --every 900000"), before);
 }

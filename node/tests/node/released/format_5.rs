@@ -1,0 +1,111 @@
+//! The data of a80f61d9, which has log format 5: that of [`super::format_4`], and jobs with steps, children, signals,
+//! unique names and priorities.
+
+use serde_json::{Value, json};
+
+use super::{
+    format_2::{ENDINGS, assert_includes, expected_json},
+    format_3::acknowledge_by_offset,
+    format_4::{self, document},
+    restored_from, restored_from_file,
+};
+use crate::support::{
+    cluster::{Cluster, unpack_released},
+    conn::Conn,
+    rows::record,
+};
+
+pub(crate) const ARCHIVE: &str = "a80f61d9-format5.tar.xz";
+const TOPICS: usize = 43;
+
+#[test]
+fn the_folders_of_a80f61d9_are_kept_and_stay_in_their_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    check(&cluster);
+    cluster.await_log_format(5);
+}
+
+#[test]
+fn the_folders_of_a80f61d9_and_a_new_backup_are_kept_in_the_newest_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    cluster.switch_format();
+    check_jobs(&cluster);
+    check_restored(&restored_from(cluster, 3));
+}
+
+#[test]
+fn a_backup_by_a80f61d9_is_restored() {
+    let unpacked = unpack_released(ARCHIVE);
+    check_restored(&restored_from_file(&unpacked.path().join("backup.wiber"), 3));
+}
+
+/// Compares each node's answers with those of the release, then continues to work with the data.
+pub(crate) fn check(cluster: &Cluster) {
+    format_4::check_folders(cluster, ARCHIVE, TOPICS);
+    check_jobs(cluster);
+    continue_jobs(cluster);
+}
+
+fn check_restored(cluster: &Cluster) {
+    format_4::check_with(cluster, ARCHIVE, TOPICS, acknowledge_by_offset);
+    check_jobs(cluster);
+    continue_jobs(cluster);
+}
+
+fn check_jobs(cluster: &Cluster) {
+    let expected = expected_json(ARCHIVE);
+    let answers = expected["answers"].as_object().expect("answers");
+    let jobs: Vec<_> = answers.iter().filter(|(name, _)| name.contains('/')).collect();
+    assert_eq!(jobs.len(), 18);
+    for at in cluster.running() {
+        let conn = &mut cluster.conn(at);
+        for (name, expected) in &jobs {
+            let mut job = document(conn, &format!("JOB {}", name.replace('/', " ")));
+            let attempts = job["attempts"].as_array().into_iter().flatten();
+            job["attempts"] = attempts.map(|of| json!([of["worker"], of["error"]])).collect();
+            assert_includes(&job, expected);
+        }
+    }
+}
+
+fn continue_jobs(cluster: &Cluster) {
+    let conn = &mut cluster.conn(cluster.wait_for_leader());
+    document(conn, "WORKER new --steps");
+    for ending in ENDINGS {
+        let (shop, parts) = (format!("shop{ending}"), format!("parts{ending}"));
+        let duplicate = document(conn, &format!("ENQUEUE {shop} 1 --unique doc-7\nx"));
+        assert_eq!(duplicate["id"], "reminder");
+        assert_eq!(first_step(conn, &shop, "early"), "bob");
+        for id in ["high", "early", "low"] {
+            assert_eq!(finish_next(conn, &shop), id);
+        }
+        for _ in 0..4 {
+            finish_next(conn, &parts);
+        }
+        let join = document(conn, &format!("CHILDREN {shop} --id parent --join pack"));
+        assert_eq!(join["children"][3]["result"], "new", "{join}");
+        assert_eq!(finish_next(conn, &shop), "parent");
+        for (id, wake) in [
+            ("asleep", format!("SIGNAL {shop} --id asleep --name signed")),
+            ("dead", format!("JOB {shop} dead --retry")),
+        ] {
+            document(conn, &wake);
+            assert_eq!(first_step(conn, &shop, id), "old");
+            assert_eq!(finish_next(conn, &shop), id);
+        }
+    }
+}
+
+fn first_step(conn: &mut Conn, queue: &str, id: &str) -> Value {
+    document(conn, &format!("STEPS {queue} --id {id}"))["steps"][0]["text"].take()
+}
+
+/// Finishes the next job of a queue, and returns its id.
+fn finish_next(conn: &mut Conn, queue: &str) -> Value {
+    let mut job = record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
+    conn.expect("OK pulled 1");
+    let receipt = job["receipt"].as_str().expect("a receipt");
+    let answer = conn.ask(&format!("DONE {queue} 3 --receipt {receipt}\nnew"));
+    assert!(answer.starts_with("OK "), "{answer}");
+    job["id"].take()
+}
