@@ -1,20 +1,11 @@
 //! Remembers which log formats the other nodes can read, and saves that across restarts. The cluster can therefore
 //! switch to a newer format while a member is down.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 use wiber_folder::atomic_file::AtomicFiles;
-use wiber_protocol::{
-    ids::RaftId,
-    rpc::{MARKERS_FRAMES, MaxFormat},
-};
+use wiber_protocol::{ids::RaftId, rpc::MaxFormat};
 
 use crate::platform::runtime;
 
@@ -52,28 +43,11 @@ fn from_number(number: u32) -> MaxFormat {
 
 /// What other nodes last said about their versions.
 #[derive(Default)]
-pub(crate) struct PeerFormats {
-    formats: watch::Sender<Formats>,
-    /// The nodes that did not know read markers when this process last reached them.
-    without_markers: parking_lot::Mutex<BTreeSet<RaftId>>,
-}
+pub(crate) struct PeerFormats(watch::Sender<Formats>);
 
 impl PeerFormats {
-    pub(crate) fn note_frames(&self, peer: RaftId, frames: u32) {
-        let mut older = self.without_markers.lock();
-        if frames >= MARKERS_FRAMES {
-            older.remove(&peer);
-        } else if older.len() < MAX_PEERS {
-            older.insert(peer);
-        }
-    }
-
-    pub(crate) fn lacks_markers(&self, peer: RaftId) -> bool {
-        self.without_markers.lock().contains(&peer)
-    }
-
     pub(crate) fn note(&self, peer: RaftId, max: MaxFormat) {
-        self.formats.send_if_modified(|known| {
+        self.0.send_if_modified(|known| {
             if known.len() >= MAX_PEERS && !known.contains_key(&peer) {
                 known.pop_first();
             }
@@ -83,7 +57,7 @@ impl PeerFormats {
 
     /// Returns the newest log format that `peer` accepts, or `None` if this node has never heard from it.
     pub(crate) fn of(&self, peer: RaftId) -> Option<MaxFormat> {
-        self.formats.borrow().get(&peer).copied()
+        self.0.borrow().get(&peer).copied()
     }
 
     /// Loads the file at `path`, and then saves every change to it. Runs forever.
@@ -94,12 +68,12 @@ impl PeerFormats {
             tracing::warn!(target: "storage", "ignoring {}, the other nodes will say their versions again: {error}", file.path.display());
             Formats::new()
         });
-        self.formats.send_modify(|known| {
+        self.0.send_modify(|known| {
             for (peer, max) in saved.iter().take(MAX_PEERS.saturating_sub(known.len())) {
                 known.entry(*peer).or_insert(*max);
             }
         });
-        let mut changes = self.formats.subscribe();
+        let mut changes = self.0.subscribe();
         while let Ok(known) = changes
             .wait_for(|known| *known != saved)
             .await

@@ -14,6 +14,8 @@ use crate::{
 pub const HEADER_SENDER: &str = "sender";
 /// The hidden topic that says how far each person has read. No client can name it, because of the space.
 pub const MARKERS_TOPIC: &str = "read markers";
+/// The first log format whose nodes all hide [`MARKERS_TOPIC`] from their clients.
+pub const MARKERS_FORMAT: u32 = 6;
 /// The number of conversations on a page, unless the request names another one.
 pub const DEFAULT_CONVERSATIONS: u64 = 20;
 /// Maximum number of conversations on a page. A higher limit is reduced to this one.

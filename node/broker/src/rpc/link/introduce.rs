@@ -31,7 +31,6 @@ pub(super) async fn connect(
         let mut connection = open(transport, address, local).await?;
         if let Some(hello) = say_hello(&mut connection, address, local).await? {
             local.peer_formats.note(hello.raft_id, hello.max_format);
-            local.peer_formats.note_frames(hello.raft_id, hello.frames);
             return Ok((connection, Some(hello)));
         }
     }

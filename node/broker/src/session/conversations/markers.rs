@@ -4,7 +4,7 @@
 //! `<origin> <offset>`. It is written with `expect_key`, so a late or repeated write cannot move it back.
 
 use wiber_protocol::{
-    conversation::{MARKERS_TOPIC, side_of},
+    conversation::{MARKERS_FORMAT, MARKERS_TOPIC, side_of},
     record::{Extras, Record},
     rpc::PublishOutcome,
     settings::TopicPolicy,
@@ -18,7 +18,6 @@ use wiber_state::{
 use super::Extent;
 use crate::{
     broker::Route,
-    replica::Replica,
     session::{AccessError, ReadError, Session},
     write::PublishResult,
 };
@@ -73,25 +72,6 @@ fn budget_change(state: &State) -> Option<TopicAction> {
     }
 }
 
-/// Fails while a member runs a version that would send the markers to the subscribers of `>`, and in log format 1, which reading
-/// a conversation must not end.
-fn check_versions(replica: &Replica) -> Result<(), MarkError> {
-    if replica.log_format.current() < 2 {
-        return Err(MarkError::Refused(
-            "read markers need log format 2: run `wiber switch-format`".to_owned(),
-        ));
-    }
-    for (id, member) in replica.other_members() {
-        if replica.log_format.local.peer_formats.lacks_markers(id) {
-            return Err(MarkError::Refused(format!(
-                "{} is too old for read markers: upgrade it",
-                member.name
-            )));
-        }
-    }
-    Ok(())
-}
-
 impl Session {
     /// Notes that `person` has read `topic` up to `offset`, and returns where the marker stands. It never moves back, nor past
     /// the end. Like an acknowledgement, this needs the right to read the topic.
@@ -110,7 +90,9 @@ impl Session {
             if offset <= read[side] {
                 return Ok(read[side]);
             }
-            check_versions(&replica)?;
+            if replica.log_format.current() < MARKERS_FORMAT {
+                return Err(MarkError::Refused(self.format_refusal(MARKERS_FORMAT)));
+            }
             let (change, moment) = (budget_change(&replica.state.read()), stamper.moment());
             let record = if let Some(change) = change {
                 stamper.topic_op(&moment, MARKERS_TOPIC.into(), None, change)
