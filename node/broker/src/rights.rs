@@ -63,6 +63,10 @@ pub enum Forbidden {
     Queue { user: String, queue: String },
     #[error("forbidden: the user {user} needs {needed} in cluster.yaml")]
     Cluster { user: String, needed: &'static str },
+    #[error(
+        "forbidden: another user has added this job; on the gateway, cancelling it needs the role operate"
+    )]
+    JobOfOther,
 }
 
 /// A user of `cluster.yaml`.

@@ -21,6 +21,7 @@ pub struct TopicChange {
     op: TopicAction,
     id: Option<String>,
     deadline: Duration,
+    only_own: bool,
 }
 
 impl TopicChange {
@@ -31,6 +32,7 @@ impl TopicChange {
             op: op.into(),
             id: None,
             deadline: DEFAULT_PUBLISH_DEADLINE,
+            only_own: false,
         }
     }
 
@@ -38,6 +40,14 @@ impl TopicChange {
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
+        self
+    }
+
+    /// Makes a cancellation fail for another user's job, even if this client's user may manage the queue. A node before
+    /// version 0.4.0 cancels the job regardless.
+    #[must_use]
+    pub fn only_own(mut self, only_own: bool) -> Self {
+        self.only_own = only_own && matches!(self.op, TopicAction::Cancel { .. });
         self
     }
 
@@ -157,6 +167,18 @@ impl Client {
             .write(&mut line)
             .map_err(|error| TopicError::Rejected(error.to_string()))?;
         let judge = |answer: &Answer, may_be_made| self.inner.judge_change(&answer.reply, may_be_made);
+        if change.only_own {
+            let own = [line.trim_ascii_end(), b" --own\n"].concat();
+            match self
+                .inner
+                .retry_until(&own.into(), Repeat::Idempotent, until, judge)
+                .await?
+            {
+                // The line is valid, so the node does not know the option.
+                Err(TopicError::Rejected(reason)) if reason.starts_with("ERR usage") => {}
+                answer => return answer,
+            }
+        }
         self.inner
             .retry_until(&line.into(), Repeat::Idempotent, until, judge)
             .await?

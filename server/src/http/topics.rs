@@ -1,8 +1,9 @@
 //! The routes that show, create, configure, purge and delete a topic, and cancel a delayed message.
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
+use wiber_api::role::UserRole;
 use wiber_client::{TopicAction, TopicChange, TopicDetails, TopicPolicy};
 use wiber_protocol::line::check_topic;
 
@@ -39,6 +40,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .section(Section::Messages)
         .for_publish("DELETE /api/topics/{topic}/delayed/{message_id}", cancel)
         .summary("cancel_delayed", "Cancel a delayed message")
+        .details("A job that another user than the gateway's has enqueued needs the role `operate`.")
         .errors(&[409, 504])
 }
 
@@ -66,12 +68,22 @@ pub(super) async fn change(
     op: TopicAction,
     id: Option<String>,
 ) -> Result<TopicChanged, ApiError> {
+    change_as(UserRole::Operate, gateway, topic, op, id).await
+}
+
+async fn change_as(
+    role: UserRole,
+    gateway: &GatewayState,
+    topic: String,
+    op: TopicAction,
+    id: Option<String>,
+) -> Result<TopicChanged, ApiError> {
     let action = op.done_word();
     let client = gateway.messages.running_client()?;
     let id = id.unwrap_or_else(|| client.make_id());
     let change = TopicChange::new(&topic, op).id(&id).deadline(CHANGE_TIMEOUT);
     let removed = client
-        .change_topic(&change)
+        .change_topic(&change.only_own(role < UserRole::Operate))
         .await
         .map_err(|error| topic_error(error, &id))?;
     Ok(TopicChanged {
@@ -139,10 +151,11 @@ async fn purge(
 
 async fn cancel(
     State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
     PathOf((topic, message_id)): PathOf<(String, String)>,
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicAction::Cancel { id: message_id }, id)
+    change_as(role, &gateway, topic, TopicAction::Cancel { id: message_id }, id)
         .await
         .map(Json)
 }

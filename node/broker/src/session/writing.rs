@@ -1,5 +1,6 @@
 //! Collects a user's publishes and changes, and submits them to the leader together.
 
+mod cancelling;
 mod jobs;
 mod named;
 mod steps;
@@ -33,7 +34,7 @@ use crate::{
     clock::Moment,
     delivery::Receipts,
     read::fetch::FetchError,
-    rights::{Forbidden, SubjectUse, TopicRight},
+    rights::SubjectUse,
     write::Stamper,
 };
 
@@ -238,51 +239,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a change of a topic. A user who is limited to some subjects must cancel delayed messages with
-    /// [`Self::cancel_own`] instead.
+    /// Adds a change of a topic. For a cancellation, see [`Self::cancel`].
     pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
-            TopicAction::Cancel { .. } => SubjectUse::publish(change.topic, Some(">")),
+            TopicAction::Cancel { id } => return Box::pin(self.cancel(change, id, false)).await,
             TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
             _ => SubjectUse::manage(change.topic, None),
         };
         let allowed = self.session.authorize(used).await;
-        let is_limited = matches!(allowed, Err(AccessError::Forbidden(Forbidden::Subjects { .. })));
-        // Refuse without an audit line. The caller then tries `cancel_own`, which writes one.
-        if is_limited && matches!(change.op, TopicAction::Cancel { .. }) {
-            return Ok(allowed?);
-        }
         let is_routine = allowed.is_ok() && self.session.is_declared(change.topic, &change.op).await;
         let entry = self.session.audit_topic_change(change.topic, &change.op);
         self.audit_next(entry, allowed.map_err(Into::into), is_routine)?;
         self.add_change(change.topic, change.id, change.op.clone());
-        Ok(())
-    }
-
-    /// Cancels the delayed message `id` if the user may publish its subject. The message must already be committed. An
-    /// unknown id is refused, because another user could publish a message with that id before the cancellation is
-    /// applied.
-    pub async fn cancel_own(&mut self, change: &TopicCommand<'_>, id: &str) -> Result<(), WriteError> {
-        let allowed = Self::check_own(&self.session, change.topic, id).await;
-        self.audit_next(
-            self.session.audit_topic_change(change.topic, &change.op),
-            allowed,
-            false,
-        )?;
-        self.add_change(change.topic, change.id, TopicAction::Cancel { id: id.to_owned() });
-        Ok(())
-    }
-
-    async fn check_own(session: &Session, topic: &str, id: &str) -> Result<(), WriteError> {
-        let allowed = session.rights.check_name(TopicRight::Publish, topic);
-        allowed.map_err(AccessError::from)?;
-        (session.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
-        let replica = session.confirmed_replica().await?;
-        let Some(record) = replica.delayed_record(topic, id).await? else {
-            return Err(WriteError::NotDelayed(id.to_owned()));
-        };
-        let key = record.extras().key.as_deref();
-        session.authorize(SubjectUse::publish(topic, key)).await?;
         Ok(())
     }
 

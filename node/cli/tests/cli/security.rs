@@ -3,6 +3,7 @@
 mod audit;
 mod certificates;
 mod clients;
+mod delayed;
 mod nats;
 mod reload;
 mod reports;

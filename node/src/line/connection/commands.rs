@@ -1,7 +1,7 @@
 //! Gives a client's publishes and changes to the session's writer, and all other commands to the responder.
 
 use bytes::Bytes;
-use wiber_broker::{AccessError, Key, Message, WriteError, rights::Forbidden};
+use wiber_broker::{Key, Message, WriteError};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
@@ -47,7 +47,11 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
-        let parsed = Command::parse(&text);
+        let parsed = Command::parse(&text).or_else(|error| {
+            TopicCommand::parse_own_cancel(&text)
+                .map(Command::Topic)
+                .ok_or(error)
+        });
         if let Ok(command) = &parsed
             && self.await_turn(command).await.is_none()
         {
@@ -283,7 +287,7 @@ impl Reader<'_> {
                 self.open_batch(count, None);
                 return Some(());
             }
-            Command::Topic(change) => Box::pin(self.change_topic(&change)).await?,
+            Command::Topic(change) => Box::pin(self.change_topic(&change, text)).await?,
             Command::Ack {
                 topic,
                 group,
@@ -369,18 +373,19 @@ impl Reader<'_> {
         }
     }
 
-    async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Option<Result<(), WriteError>> {
-        Some(match (self.writer.change_topic(change).await, &change.op) {
-            (
-                Err(WriteError::Access(AccessError::Forbidden(Forbidden::Subjects { .. }))),
-                TopicAction::Cancel { id },
-            ) => {
-                // This connection may have published the record a moment ago.
-                self.await_answers().await?;
-                self.writer.cancel_own(change, id).await
-            }
-            (written, _) => written,
-        })
+    async fn change_topic(
+        &mut self,
+        change: &TopicCommand<'_>,
+        text: &[u8],
+    ) -> Option<Result<(), WriteError>> {
+        let TopicAction::Cancel { id } = &change.op else {
+            return Some(self.writer.change_topic(change).await);
+        };
+        let only_own = TopicCommand::parse_own_cancel(text).is_some();
+        if self.writer.reads_to_cancel(change.topic, only_own).await {
+            self.await_answers().await?;
+        }
+        Some(self.writer.cancel(change, id, only_own).await)
     }
 
     async fn change_group(

@@ -54,6 +54,11 @@ impl State {
         self.change_outcome(removed, unfinished)
     }
 
+    /// Returns whether the id of a topic's change is known, so that applying `record` would change nothing.
+    pub fn is_repeated_change(&self, record: &Record) -> bool {
+        record.client_id && self.ids.window.known_outcome(record, CHANGES).is_some()
+    }
+
     pub(super) fn try_change(
         &mut self,
         log_index: u64,

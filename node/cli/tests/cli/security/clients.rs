@@ -107,7 +107,10 @@ fn idle_strangers_do_not_lock_users_out() {
 fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     let mut cluster = Cluster::of(1);
     cluster.secure(STRICT);
-    cluster.edit_config("monitor: true", "monitor: true, publish: [lobby]");
+    cluster.edit_config(
+        "monitor: true",
+        "monitor: true, publish: [lobby, mails], manage: [mails]",
+    );
     cluster.start_node(0);
     cluster.wait_until_ready();
     let ports = PortBlock::claim();
@@ -124,13 +127,13 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
         &port.to_string(),
     ]);
     assert_eq!(Process::spawn(&mut gateway).wait().code(), Some(2));
-    let expect = |request: &str, body: &str, expected: &str| {
+    let expect_with = |headers: &str, request: &str, body: &str, expected: &str| {
         let head = "HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json";
         wait_for(expected, TIMEOUT, || {
             let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
             write!(
                 stream,
-                "{request} {head}\r\ncontent-length: {}\r\n\r\n{body}",
+                "{request} {head}{headers}\r\ncontent-length: {}\r\n\r\n{body}",
                 body.len()
             )
             .ok()?;
@@ -138,6 +141,7 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
             answer.contains(expected).then_some(())
         });
     };
+    let expect = |request: &str, body: &str, expected: &str| expect_with("", request, body, expected);
     let mut refused = Process::spawn(gateway.env("WIBER_USER", "shop"));
     expect("GET /", "", "The nodes refuse the gateway");
     refused.kill();
@@ -147,6 +151,24 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     expect("POST /dm/lobby", r#"{"message":"x"}"#, "OK published");
     expect("POST /dm/wages", r#"{"message":"x"}"#, "403 Forbidden");
     expect("GET /api/topics/wages/records", "", "403 Forbidden");
+
+    let publisher = format!(
+        "\r\nauthorization: Bearer {}",
+        cluster.text_of("data/publish.token").trim()
+    );
+    expect("PUT /api/queues/mails", "{}", "HTTP/1.1 20");
+    for (user, status) in [("metrics", "200 OK"), ("admin", "403 Forbidden")] {
+        cluster.stdout_of(&[
+            "jobs", "add", "mails", "x", "--delay", "1h", "--id", user, "--user", user,
+        ]);
+        expect_with(
+            &publisher,
+            &format!("DELETE /api/topics/mails/delayed/{user}"),
+            "",
+            status,
+        );
+    }
+    expect("DELETE /api/topics/mails/delayed/admin", "", "200 OK");
 }
 
 /// Runs in namespaces of its own, so the node ends with the script.

@@ -90,6 +90,14 @@ impl<'a> TopicCommand<'a> {
         Ok(Self { topic, op, id })
     }
 
+    /// Parses a valid `CANCEL` that ends with `--own`. This type is released, so it cannot get a field for the option.
+    pub fn parse_own_cancel(line: &'a [u8]) -> Option<Self> {
+        let (verb, rest) = next_word(str::from_utf8(line).ok()?.trim_end().strip_suffix(" --own")?);
+        Self::parse_cancel(rest)
+            .ok()
+            .filter(|_| verb.eq_ignore_ascii_case("CANCEL"))
+    }
+
     fn check(&self) -> Result<(), LineError> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
