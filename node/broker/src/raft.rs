@@ -3,6 +3,7 @@
 
 mod adopting;
 mod append_stream;
+mod append_window;
 mod candidacy;
 mod commit_notices;
 mod convert;
@@ -12,6 +13,7 @@ mod handle;
 mod log_store;
 mod log_trace;
 mod network;
+mod overlap;
 mod proposing;
 mod requests;
 mod runtime;
@@ -30,7 +32,7 @@ use crate::timings::Timings;
 
 pub(crate) use adopting::adopt_snapshot;
 pub(crate) use candidacy::{Candidacy, ElectionCause};
-pub(crate) use founding::found_on;
+pub(crate) use founding::{found, found_on};
 pub(crate) use handle::{EngineError, Raft};
 pub(crate) use log_store::{APPEND_BYTES, LogStore, term_of_vote};
 pub(crate) use network::{Network, PeerCheck};

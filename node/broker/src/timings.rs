@@ -43,8 +43,8 @@ pub struct Timings {
     pub silence: Duration,
     /// Timeout for the answer when two nodes compare their clusters or their committed logs.
     pub comparison: Duration,
-    /// Timeout for the answer to an append. It is long, because a peer with a slow disk answers late. After the timeout,
-    /// the leader sends all unanswered entries again.
+    /// An append fails when nothing has moved for this time: the peer has answered no earlier append, and has received
+    /// no bytes. It is long, because a peer with a slow disk answers late.
     pub append: Duration,
     /// How long forwarded records wait if this node is not connected to the leader yet.
     pub forward_connect: Duration,
@@ -59,7 +59,7 @@ pub struct Timings {
     pub membership_change: Duration,
     /// The founder of a cluster waits at most this long for the other members before it starts the first election.
     pub founder_wait: Duration,
-    /// If the founder's first log entry does not arrive within this time, the other members write the entry themselves.
+    /// If the founder has not asked for their votes within this time, the other members start an election themselves.
     pub founder_head_start: Duration,
 }
 

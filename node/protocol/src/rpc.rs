@@ -47,10 +47,10 @@ const VERSION: u8 = 1;
 /// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
 /// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
 /// | 9 | and [`Request::MissingBackups`] |
-/// | 10 | and read markers, which the node hides from its clients |
+/// | 10 | and [`Request::Found`] |
 pub const FRAMES: u32 = 10;
-/// The first value of [`FRAMES`] that hides [`crate::conversation::MARKERS_TOPIC`].
-pub const MARKERS_FRAMES: u32 = 10;
+/// The first value of [`FRAMES`] that includes [`Request::Found`].
+pub const FOUND_FRAMES: u32 = 10;
 /// The first value of [`FRAMES`] that includes [`Request::MissingBackups`].
 pub const MISSING_BACKUPS_FRAMES: u32 = 9;
 /// The first value of [`FRAMES`] that includes [`Request::Configuration`].

@@ -79,6 +79,7 @@ async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> any
     let Some(Connection {
         mut frames_in,
         frames_out,
+        ..
     }) = node.connect(id, member).await?
     else {
         return Ok(());

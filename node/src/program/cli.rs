@@ -60,11 +60,11 @@ pub(crate) struct Args {
     #[arg(long, group = "repair", conflicts_with = "form_without")]
     pub force_new_cluster: bool,
     /// With --rebuild or --force-new-cluster: only change the data folder and exit, so that a service can start the node
-    #[arg(long, requires = "repair", conflicts_with = "give_up_entry")]
+    #[arg(long, requires = "repair")]
     pub prepare: bool,
-    /// Go on without this log entry and all later ones, because they are damaged and no other node will send them.
-    /// Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is needed,
-    /// too; any other index has no effect
+    /// Go on without this log entry and all later ones, because no intact copy is left, or because the entry stops every
+    /// node. Acknowledged messages may be lost. The node's log names the index, and says whether --force-new-cluster is
+    /// needed, too. With that option, intact entries are deleted as well
     #[arg(long, value_name = "INDEX", conflicts_with = "rebuild")]
     pub give_up_entry: Option<u64>,
     /// Start with a clock that is ahead of the machine's clock by this much (negative: behind)

@@ -11,6 +11,7 @@ use crate::{
     failure::with_context,
     format::{FrameSeed, SEGMENT_HEADER_BYTES},
     gap::Patch,
+    lost_tail::LostTail,
     recovery::segment_bases,
     scan::Window,
     segment::{SegmentId, segment_path},
@@ -19,6 +20,34 @@ use crate::{
 };
 
 impl Damage {
+    /// Declares the intact entry `from` of a closed log as damaged, so that [`Self::cut`] can give it up although it is
+    /// committed. `last` is `(term, index)` of the log's last entry.
+    pub fn declared(
+        dir: &Path,
+        stamp: Stamp,
+        disk: &dyn Disk,
+        from: u64,
+        last: (u64, u64),
+    ) -> io::Result<Self> {
+        let missing = || io::Error::other(format!("{} has no log entry {from}", dir.display()));
+        let base = segment_bases(dir, disk)?.into_iter().rfind(|base| *base <= from);
+        let base = base.ok_or_else(missing)?;
+        let mut window = Window::open(disk, &segment_path(dir, base))?;
+        let (seed, mut position) = (FrameSeed::new(stamp, base), SEGMENT_HEADER_BYTES as u64);
+        while let Some((at, frame)) = window.next_header(seed, position)? {
+            if frame.index == from {
+                return Ok(Self {
+                    gap: None,
+                    committed: None,
+                    lost: LostTail { from, last },
+                    kept: Some((base, position)),
+                });
+            }
+            position = at + frame.frame_bytes() as u64;
+        }
+        Err(missing())
+    }
+
     /// Deletes the damaged entry and all later ones. The log then opens with a [`LostTail`]. After a crash in between,
     /// the log reports damage again.
     pub fn cut(&self, dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<(), OpenError> {

@@ -23,6 +23,7 @@ mod nats;
 mod new_cluster;
 mod open_files;
 mod other_clusters;
+mod panicking_entry;
 mod pauses;
 #[cfg(target_os = "linux")]
 mod pressure;

@@ -97,6 +97,8 @@ impl Broker {
             log.read(0, from, 1)?;
             if let Some(continued) = continued {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
+            } else {
+                raft::found(&log, &mut recovered, own, &founding)?;
             }
             let store = LogStore::new(log.clone(), &recovered, names, trace)?;
             // Read the file only so that `files` remembers its contents. The scrubber can then rewrite the file if it
@@ -182,6 +184,7 @@ impl Broker {
             found,
             flushed,
         } = self.open_files(fatal.clone()).await?;
+        lost_tail::report_unused(self.given_up_entry, lost);
         self.local.lamport.observe(opened.state.lamport);
         let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
         let (watermarks, deliveries, local_members) =

@@ -4,8 +4,11 @@
 //! can neither reach it nor be reached by it. The node writes the new membership to the log when it opens the log
 //! ([`ContinuedLog::founding_entry`]).
 //!
-//! This is also the only way to give up damaged entries in the middle of a log. New messages then reuse the offsets of
+//! This is also the only way to give up entries in the middle of a log. New messages then reuse the offsets of
 //! the lost messages. Readers can detect that by the changed cluster id.
+
+mod give_up;
+mod losses;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +31,7 @@ use wiber_protocol::{
     status::NodeStatus,
 };
 use wiber_state::StateLimits;
-use wiber_storage::{Log, LogOptions, NoObserver, OpenError, RealDisk, Stamp};
+use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp};
 
 use crate::{index, raft::term_of_vote};
 
@@ -84,7 +87,7 @@ pub fn force(
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
     // warning. The node must start, so that the other nodes can repair its log.
-    let is_cut = match give_up_damage(folder, &options, given_up, &others) {
+    let is_cut = match give_up::damaged(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");
             false
@@ -98,6 +101,23 @@ pub fn force(
              option from the command. It takes effect again after a start without it"
         );
         return Ok(identity);
+    }
+    if let Some(from) = given_up.filter(|_| !is_cut) {
+        // The command was probably repeated. It would delete everything that the new cluster has stored.
+        if identity
+            .continued_log
+            .is_some_and(|log| log.founding_entry.index == from)
+        {
+            bail!(
+                "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \
+                 given up. Start {id} without both options"
+            );
+        }
+        let Found { membership, last, .. } = examine(folder, options.clone())?;
+        if let Some((_, running)) = answering_members(&membership, &identity, own, config)?.pop_first() {
+            return Err(give_up::still_runs(&running.id));
+        }
+        give_up::intact(folder, &options, from, last)?;
     }
     let found = examine(folder, options)?;
     let answering = answering_members(&found.membership, &identity, own, config)?;
@@ -120,46 +140,6 @@ pub fn force(
         );
     }
     Ok(forced)
-}
-
-/// Cuts a damaged log at the entry `given_up`, and returns whether it was damaged. Fails if the damage is elsewhere, or if
-/// one of the `others` runs: it may have an intact copy.
-fn give_up_damage(
-    folder: &DataDir,
-    options: &LogOptions,
-    given_up: Option<u64>,
-    others: &[NodeSpec],
-) -> anyhow::Result<bool> {
-    let (dir, disk) = (folder.log_dir(), Arc::new(RealDisk::new()));
-    let error = match Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver)) {
-        Ok((log, _)) => {
-            log.close();
-            return Ok(false);
-        }
-        Err(error) => error,
-    };
-    let OpenError::Damaged {
-        damage: Some(damage), ..
-    } = &error
-    else {
-        return Err(error.into());
-    };
-    let from = damage.lost.from;
-    if given_up != Some(from) {
-        bail!(
-            "--force-new-cluster: {error}. Start this node without the option, so that the others can repair it. If no \
-             intact copy is left, add --give-up-entry {from}, which deletes this log entry and all later ones"
-        );
-    }
-    if let Some(running) = statuses(others)?.into_iter().flatten().next() {
-        bail!(
-            "--give-up-entry: {} still runs. Stop all other nodes first",
-            running.id
-        );
-    }
-    tracing::warn!(target: "storage", "{error}: deleting the log from entry {from} on, as --give-up-entry says");
-    damage.cut(&dir, options, &*disk)?;
-    Ok(true)
 }
 
 /// Reads the data folder of a stopped node.
@@ -249,18 +229,31 @@ fn refuse_majority(
     );
 }
 
-/// Returns an error if a running member has entries after `last`, the end of this node's log. Those entries may contain
-/// acknowledged messages.
+/// Returns an error if a running member's log is newer than this node's, which ends with `last`. That log may contain
+/// acknowledged messages. As in an election, the term counts first: a former leader can have a long log that was never
+/// committed.
 fn refuse_older(id: &str, last: LogId, answering: &Answering) -> anyhow::Result<()> {
-    let newest = answering.values().max_by_key(|status| status.last_log_index);
-    let Some(newer) = newest.filter(|status| status.last_log_index > last.index) else {
+    let ends = answering.values().map(|status| {
+        let term = status.terms.last().map(|run| run.term);
+        let term = term.or(status.tail.last().map(|entry| entry.term));
+        // A log whose entries are all deleted names no term.
+        let end = LogId {
+            term: term.unwrap_or(last.term),
+            index: status.last_log_index,
+        };
+        (end, &status.id)
+    });
+    let Some((end, newer)) = ends.max().filter(|(end, _)| *end > last) else {
         return Ok(());
     };
-    let (newer, end) = (&newer.id, newer.last_log_index);
     bail!(
-        "--force-new-cluster: the log of {newer} goes to entry {end}, that of {id} only to {last}. Stop {newer} and use the \
-         option there. Only if the data of {id} shall be used although it is older, stop {newer} first",
-        last = last.index
+        "--force-new-cluster: the log of {newer} goes to entry {} of term {}, that of {id} only to entry {} of term {}. \
+         Stop {newer} and use the option there. Only if the data of {id} shall be used although it is older, stop {newer} \
+         first",
+        end.index,
+        end.term,
+        last.index,
+        last.term
     )
 }
 
@@ -332,6 +325,21 @@ mod tests {
         assert!(check(50).is_ok());
         let refused = check(49).unwrap_err().to_string();
         assert!(refused.contains("Stop n3 and use the option there"), "{refused}");
+    }
+
+    /// Regression: the long, uncommitted log of a former leader was preferred to acknowledged messages.
+    #[test]
+    fn a_later_term_is_newer_than_a_longer_log() {
+        let mut other = status(2, 40);
+        other.terms.push(wiber_protocol::status::TermRun {
+            term: 7,
+            first_index: 30,
+            last_index: 40,
+        });
+        let answering = BTreeMap::from([(RaftId(2), other)]);
+        let check = |term, index| refuse_older("n1", LogId { term, index }, &answering).is_ok();
+        assert!(!check(6, 90) && !check(7, 39));
+        assert!(check(7, 40) && check(8, 35));
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! The interface between the RPC layer and the network: connections that carry frames between nodes.
 
-use std::{future::Future, io, pin::Pin};
+use std::{future::Future, io, pin::Pin, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{Sink, Stream, StreamExt};
-use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
+use futures_util::{Sink, Stream};
+use tokio::sync::Notify;
+use tokio_util::codec::{Decoder, FramedRead, FramedWrite, LengthDelimitedCodec};
 use wiber_net::tls::{self, Connector};
 use wiber_protocol::{membership::Member, rpc::MAX_FRAME_BYTES};
 
@@ -13,10 +14,16 @@ pub type FramesIn = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 /// The sink for frames to the peer. A frame is only certain to be sent after a flush.
 pub type FramesOut = Pin<Box<dyn Sink<Bytes, Error = io::Error> + Send>>;
 
+/// An incomplete frame is reported once this many of its bytes have arrived. A hello is smaller, so nothing is reported
+/// during the handshake.
+pub const LARGE_FRAME_BYTES: usize = 2 << 10;
+
 /// A connection between two nodes, which carries frames in order in both directions.
 pub struct Connection {
     pub frames_in: FramesIn,
     pub frames_out: FramesOut,
+    /// Notified whenever `frames_in` has received a further part of a large frame. This tells a slow link from a dead one.
+    pub arriving: Arc<Notify>,
 }
 
 /// The future of a connection that is being opened.
@@ -50,9 +57,27 @@ impl Transport for Tcp {
 
 pub fn over_stream(stream: tls::Stream) -> Connection {
     let (read, write) = stream.into_split();
+    let arriving = Arc::<Notify>::default();
     Connection {
-        frames_in: Box::pin(FramedRead::new(read, codec()).map(|frame| frame.map(BytesMut::freeze))),
+        frames_in: Box::pin(FramedRead::new(read, ReportingDecoder(codec(), arriving.clone()))),
         frames_out: Box::pin(FramedWrite::new(write, codec())),
+        arriving,
+    }
+}
+
+/// Splits bytes into frames, and notifies [`Connection::arriving`].
+struct ReportingDecoder(LengthDelimitedCodec, Arc<Notify>);
+
+impl Decoder for ReportingDecoder {
+    type Item = Bytes;
+    type Error = io::Error;
+
+    fn decode(&mut self, received: &mut BytesMut) -> io::Result<Option<Bytes>> {
+        let frame = self.0.decode(received)?;
+        if frame.is_none() && received.len() >= LARGE_FRAME_BYTES {
+            self.1.notify_one();
+        }
+        Ok(frame.map(BytesMut::freeze))
     }
 }
 
@@ -60,4 +85,28 @@ fn codec() -> LengthDelimitedCodec {
     LengthDelimitedCodec::builder()
         .max_frame_length(MAX_FRAME_BYTES)
         .new_codec()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, StreamExt as _};
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_frame_is_reported_only_while_its_bytes_arrive() {
+        let ((mut near, far), arriving) = (tokio::io::duplex(1 << 20), Arc::<Notify>::default());
+        let mut frames = FramedRead::new(far, ReportingDecoder(codec(), arriving.clone()));
+        near.write_u32(1 << 20).await.unwrap();
+        for (bytes, is_reported) in [(100, false), (LARGE_FRAME_BYTES, true), (0, false), (1, true)] {
+            near.write_all(&vec![0; bytes]).await.unwrap();
+            assert!(frames.next().now_or_never().is_none());
+            assert_eq!(
+                arriving.notified().now_or_never().is_some(),
+                is_reported,
+                "{bytes}"
+            );
+        }
+    }
 }

@@ -1,22 +1,22 @@
 //! Sends the engine's appends to one follower, without waiting for the answers to earlier ones.
 
-use std::{pin::pin, time::Duration};
+use std::{ops::ControlFlow, pin::pin, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream::FuturesOrdered};
-use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
-use tokio::time::{Instant, sleep, timeout};
-use wiber_protocol::rpc::{AppendReply, Request, Response};
+use futures_util::{Stream, StreamExt};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use tokio::time::{Instant, sleep};
+use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
-    APPEND_BYTES,
+    append_window::{Answered, AppendWindow},
     commit_notices::CommitNotices,
     convert,
     network::{Peer, PeerCheck, Rpc, failed},
+    overlap,
     types::TypeConfig,
 };
-use crate::{platform::runtime, rpc::APPEND_WINDOW};
+use crate::platform::runtime;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -58,15 +58,6 @@ pub(super) fn without_replaced_notices(
     }
 }
 
-/// Returns how many slots of `APPEND_WINDOW` a request takes: one per `APPEND_BYTES` of entries, and at least one.
-fn places(request: &Request) -> usize {
-    let Request::Append(append) = request else {
-        return 1;
-    };
-    let bytes: usize = append.entries.iter().map(Bytes::len).sum();
-    (bytes / APPEND_BYTES).max(1)
-}
-
 /// Sends `appends` and returns the answers in order. Ends after the first error or refusal.
 pub(super) fn answers<C: PeerCheck>(
     peer: &Peer<C>,
@@ -76,84 +67,69 @@ pub(super) fn answers<C: PeerCheck>(
     let link = &peer.link;
     async_stream::stream! {
         let mut input = pin!(appends);
-        let mut in_flight = FuturesOrdered::new();
-        let (mut open, mut window) = (true, 0);
+        let mut window = AppendWindow::new(max_wait);
+        let (mut open, mut may_overlap) = (true, true);
         loop {
-            let (last, places, answer) = tokio::select! {
+            let Answered { last, is_late, answer } = tokio::select! {
                 biased;
-                Some(answer) = in_flight.next(), if !in_flight.is_empty() => answer,
-                request = input.next(), if open && window < APPEND_WINDOW => {
-                    let Some(request) = request else {
+                Some(answered) = window.next_answer(link) => answered,
+                request = input.next(), if open && window.has_room() => {
+                    let Some(mut request) = request else {
                         open = false;
                         continue;
                     };
-                    if let Err(error) = peer.check_not_muted() {
+                    if may_overlap {
+                        let skipped = overlap::skip(peer, &mut request, max_wait).await;
+                        if let ControlFlow::Break(result) = skipped {
+                            let goes_on = matches!(result, Ok(Ok(_)));
+                            yield result;
+                            if goes_on {
+                                continue;
+                            }
+                            return;
+                        }
+                        may_overlap = false;
+                    }
+                    if let Err(error) = peer.admit(max_wait).await {
                         yield Err(error);
                         return;
                     }
                     let last = request.entries.last().map(|entry| entry.log_id);
-                    let admitted = timeout(max_wait, peer.check.admit(link, peer.target));
-                    if let Err(error) = admitted.await.unwrap_or_else(|_| Err(link.timed_out(max_wait))) {
-                        yield Err(failed(&error));
-                        return;
-                    }
-                    let request = peer.append(request);
-                    let places = places(&request);
-                    let reply = link.send(request, Some(peer.target)).await;
+                    let bytes = overlap::size_bytes(&request);
+                    let reply = link.send(peer.append(request), Some(peer.target)).await;
                     if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
                         runtime::spawn(reply);
                         yield Ok(Ok(last));
                         continue;
                     }
-                    window += places;
-                    in_flight.push_back(async move {
-                        let answer = match timeout(max_wait, link.answer(reply)).await {
-                            Ok(answer) => answer,
-                            Err(_) => Err(link.timed_out(max_wait)),
-                        };
-                        (last, places, answer)
-                    });
+                    window.push(last, bytes, reply);
                     continue;
                 }
                 else => return,
             };
-            window -= places;
-            match answer {
+            let error = match answer {
                 Ok(Response::Append(reply)) => {
-                    let result = result(&reply);
-                    let ends = result.is_err();
-                    let is_partial = matches!(&result, Ok(stored) if *stored < last);
+                    let result = convert::append_result(&reply);
+                    let stored = result.as_ref().ok().copied();
                     yield Ok(result);
-                    if is_partial {
-                        // The peer has stored only some of the entries. After this error, the engine waits and then
-                        // sends the others again.
-                        yield Err(failed(&link.stored_partially()));
+                    let Some(stored) = stored else { return };
+                    let holds_purge = is_late && last.is_some_and(|last| peer.purge_goal.is_after(last.index));
+                    if stored < last {
+                        // After this error, the engine waits and then sends the other entries again.
+                        link.stored_partially()
+                    } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
+                        // A slow follower must not fill this node's disk. After this error, the engine deletes the
+                        // entries and sends a snapshot instead.
+                        link.timed_out(max_wait)
+                    } else {
+                        continue;
                     }
-                    if ends || is_partial {
-                        return;
-                    }
                 }
-                Ok(_) => {
-                    yield Err(failed(&link.mismatch()));
-                    return;
-                }
-                Err(error) => {
-                    yield Err(failed(&error));
-                    return;
-                }
-            }
+                Ok(_) => link.mismatch(),
+                Err(error) => error,
+            };
+            yield Err(failed(&error));
+            return;
         }
-    }
-}
-
-/// Converts a peer's answer to an append into the result that the engine expects.
-pub(super) fn result(reply: &AppendReply) -> AppendResult<TypeConfig> {
-    match reply {
-        AppendReply::Stored(log_id) => Ok(log_id.map(convert::log_id)),
-        AppendReply::Conflict(log_id) => Err(AppendError::Conflict {
-            log_id: convert::log_id(*log_id),
-            hint: None,
-        }),
-        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(convert::vote(*vote))),
     }
 }

@@ -2,7 +2,11 @@
 
 use std::io;
 
-use wiber_protocol::{ids, membership, rpc};
+use openraft::raft::{AppendError, AppendResult};
+use wiber_protocol::{
+    ids, membership,
+    rpc::{self, AppendReply},
+};
 
 use super::types::{LogId, Membership, TypeConfig, Vote};
 
@@ -89,5 +93,17 @@ pub(super) fn from_append(from: AppendRequest) -> rpc::AppendRequest {
             .into_iter()
             .map(|entry| entry.encode().bytes().clone())
             .collect(),
+    }
+}
+
+/// Converts a peer's answer to an append into the result that the engine expects.
+pub(super) fn append_result(reply: &AppendReply) -> AppendResult<TypeConfig> {
+    match reply {
+        AppendReply::Stored(log_id) => Ok(log_id.map(self::log_id)),
+        AppendReply::Conflict(log_id) => Err(AppendError::Conflict {
+            log_id: self::log_id(*log_id),
+            hint: None,
+        }),
+        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(self::vote(*vote))),
     }
 }

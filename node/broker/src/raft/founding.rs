@@ -1,4 +1,4 @@
-//! Begins a new cluster on the log of an earlier one.
+//! Writes the first entry of a new cluster, its founding membership: into an empty log, or after an earlier cluster's log.
 
 use std::io;
 
@@ -7,12 +7,37 @@ use wiber_protocol::{
     ids::{GroupId, LogId, RaftId, Vote},
     membership::Membership,
 };
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{Log, Recovered};
 
 use super::{
     convert,
-    log_store::{encode_vote, stored},
+    log_store::{encode_vote, stored, term_of_vote},
 };
+
+/// Writes the first entry into the empty log of a founding member. Every founding member writes the same entry.
+///
+/// This happens before the engine starts, because the engine refuses to write that entry once the node has voted. If the
+/// candidate then failed, its voters would know no members, and could never stand for election.
+pub(crate) fn found(
+    log: &Log,
+    recovered: &mut Recovered,
+    own: RaftId,
+    founding: &Membership,
+) -> io::Result<()> {
+    // A log that damage has emptied may have known other members than the first ones.
+    let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
+    if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
+        return Ok(());
+    }
+    if mutant::is_broken(Mutant::FirstEntryOnlyFromFounder) {
+        let founder = founding.members.iter().min_by_key(|(_, member)| &member.name);
+        if founder.is_some_and(|(id, _)| *id != own) {
+            return Ok(());
+        }
+    }
+    append(log, recovered, LogId { term: 0, index: 0 }, founding)
+}
 
 /// Appends the founding membership of the new cluster as the entry `at`. Does nothing if the log already has it.
 ///
@@ -40,6 +65,12 @@ pub(crate) fn found_on(
         voted_for: own,
         committed: true,
     }));
+    log.save_vote(vote.clone(), Box::new(|_| ()));
+    recovered.vote = Some(vote);
+    append(log, recovered, at, founding)
+}
+
+fn append(log: &Log, recovered: &mut Recovered, at: LogId, founding: &Membership) -> io::Result<()> {
     let entry = Entry::encode(
         GroupId(0),
         at,
@@ -49,9 +80,7 @@ pub(crate) fn found_on(
     );
     // Nobody needs to wait for these writes. They reach the disk before every later one, and if one fails, the log's
     // observer stops the node.
-    log.save_vote(vote.clone(), Box::new(|_| ()));
     log.append(vec![stored(&entry)], Box::new(|_| ()))?;
-    recovered.vote = Some(vote);
     recovered.last = Some((at.term, at.index));
     Ok(())
 }

@@ -3,26 +3,26 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
     time::Duration,
 };
 
 use openraft::{
     ChangeMembers, ReadPolicy,
     async_runtime::WatchReceiver,
-    errors::{
-        ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
-    },
+    errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError},
     raft::{Precondition, TransferLeaderRequest},
 };
 use wiber_protocol::{
     ids::{LogId, RaftId, Vote},
-    membership::{Member, Membership},
+    membership::Member,
 };
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
     LogStore, Network, PeerCheck, StateMachine, config,
     convert::{self, from_log_id},
+    network::PurgeGoal,
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
     types::{Engine, Metrics, Proposal, TypeConfig},
 };
@@ -34,7 +34,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
 #[derive(Clone)]
-pub(crate) struct Raft(pub(super) Engine, LeadershipWatch);
+pub(crate) struct Raft(pub(super) Engine, LeadershipWatch, Arc<PurgeGoal>);
 
 /// The reason why a request to the engine failed: the engine refused the request or has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -75,9 +75,10 @@ impl Raft {
         log: LogStore,
         state_machine: StateMachine,
     ) -> anyhow::Result<Self> {
+        let purge_goal = network.purge_goal.clone();
         let engine = Engine::new(own.0, config(timings)?, network, log, state_machine).await?;
         let leadership = LeadershipWatch::start(&engine);
-        Ok(Self(engine, leadership))
+        Ok(Self(engine, leadership, purge_goal))
     }
 
     pub(crate) async fn stop(&self) -> Result<(), EngineError> {
@@ -97,21 +98,9 @@ impl Raft {
         self.1.clone()
     }
 
-    /// Returns whether the log has an entry or this node has already voted. In either case, [`Self::initialize`] does
-    /// nothing.
-    pub(crate) async fn is_initialized(&self) -> Result<bool, EngineError> {
-        self.0.is_initialized().await.map_err(EngineError::new)
-    }
-
-    /// Writes the membership `founding` as the first entry of an empty log. Does nothing if the log already has an
-    /// entry.
-    pub(crate) async fn initialize(&self, founding: &Membership) -> Result<(), EngineError> {
-        let members = founding.members.iter();
-        let members: BTreeMap<u64, Member> = members.map(|(id, member)| (id.0, member.clone())).collect();
-        match self.0.initialize(members).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(EngineError::new(error)),
-        }
+    /// Starts an ordinary election with this node as the candidate.
+    pub(crate) async fn elect(&self) -> Result<(), EngineError> {
+        self.0.trigger().elect(false).await.map_err(EngineError::new)
     }
 
     /// Adds a member without a vote. Returns once the change is committed.
@@ -243,6 +232,7 @@ impl Raft {
                 return Ok(false);
             }
         }
+        self.2.raise(at.index);
         let purged = self.0.trigger().purge_log(at.index).await;
         purged.map(|()| true).map_err(EngineError::new)
     }

@@ -10,7 +10,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -80,6 +80,21 @@ pub(crate) trait PeerCheck: Send + Sync + 'static {
     }
 }
 
+/// The log index up to which this node wants to delete its log. A leader's engine postpones that while it sends these
+/// entries to a follower.
+#[derive(Default)]
+pub(super) struct PurgeGoal(AtomicU64);
+
+impl PurgeGoal {
+    pub(super) fn raise(&self, index: u64) {
+        self.0.fetch_max(index, Relaxed);
+    }
+
+    pub(super) fn is_after(&self, index: u64) -> bool {
+        self.0.load(Relaxed) > index
+    }
+}
+
 /// Creates the engine's connections to peers from the shared links.
 pub(crate) struct Network<C> {
     pub links: Arc<Links>,
@@ -89,6 +104,7 @@ pub(crate) struct Network<C> {
     pub is_muted: Arc<AtomicBool>,
     /// The timeout for the answer to an append, see [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
+    pub(super) purge_goal: Arc<PurgeGoal>,
 }
 
 impl<C> Network<C> {
@@ -99,6 +115,7 @@ impl<C> Network<C> {
             candidacy: Arc::default(),
             is_muted: Arc::default(),
             append_timeout,
+            purge_goal: Arc::default(),
         }
     }
 }
@@ -114,6 +131,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
             is_muted: self.is_muted.clone(),
             target: RaftId(target),
             append_timeout: self.append_timeout,
+            purge_goal: self.purge_goal.clone(),
             is_heartbeat: false,
             snapshot: None,
         }
@@ -130,11 +148,12 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
 /// The engine's connection to one member.
 pub(crate) struct Peer<C> {
     pub(super) link: Link,
-    pub(super) check: Arc<C>,
+    check: Arc<C>,
     candidacy: Arc<Candidacy>,
     is_muted: Arc<AtomicBool>,
     pub(super) target: RaftId,
     append_timeout: Duration,
+    pub(super) purge_goal: Arc<PurgeGoal>,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
     is_heartbeat: bool,
     /// The snapshot that is being sent, as `(last log entry that it covers, bytes)`. It is cached for retries.
@@ -155,7 +174,7 @@ pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
 }
 
 impl<C: PeerCheck> Peer<C> {
-    pub(super) fn check_not_muted(&self) -> Rpc<()> {
+    fn check_not_muted(&self) -> Rpc<()> {
         if self.is_muted.load(Relaxed) {
             return Err(failed(&LinkError::NotConnected(self.link.address().name)));
         }
@@ -165,6 +184,21 @@ impl<C: PeerCheck> Peer<C> {
     async fn call(&self, request: Request, max_wait: Duration) -> Rpc<Response> {
         self.check_not_muted()?;
         let answer = self.check.call(&self.link, self.target, request, max_wait).await;
+        answer.map_err(|error| failed(&error))
+    }
+
+    /// Waits until this node may send to the peer.
+    pub(super) async fn admit(&self, max_wait: Duration) -> Rpc<()> {
+        self.check_not_muted()?;
+        let admitted = tokio::time::timeout(max_wait, self.check.admit(&self.link, self.target)).await;
+        let admitted = admitted.unwrap_or_else(|_| Err(self.link.timed_out(max_wait)));
+        admitted.map_err(|error| failed(&error))
+    }
+
+    /// Like [`Self::call`], but keeps waiting while the link makes progress.
+    pub(super) async fn transfer(&self, request: Request, max_stall: Duration) -> Rpc<Response> {
+        self.admit(max_stall).await?;
+        let answer = self.link.transfer(request, self.target, max_stall).await;
         answer.map_err(|error| failed(&error))
     }
 
@@ -198,7 +232,7 @@ impl<C: PeerCheck> Peer<C> {
         Ok(bytes)
     }
 
-    fn mismatch<T>(&self) -> Rpc<T> {
+    pub(super) fn mismatch<T>(&self) -> Rpc<T> {
         Err(failed(&self.link.mismatch()))
     }
 
@@ -236,7 +270,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         option: RPCOption,
     ) -> Rpc<AppendResult<TypeConfig>> {
         match self.call(self.append(request), option.soft_ttl()).await? {
-            Response::Append(reply) => Ok(append_stream::result(&reply)),
+            Response::Append(reply) => Ok(convert::append_result(&reply)),
             _ => self.mismatch(),
         }
     }
@@ -305,7 +339,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             let response = tokio::select! {
                 biased;
                 closed = &mut cancel => return Err(closed.into()),
-                response = self.call(Request::Snapshot(chunk), max_wait) => response?,
+                response = self.transfer(Request::Snapshot(chunk), max_wait) => response?,
             };
             let Response::Snapshot(seen) = response else {
                 return Err(failed(&self.link.mismatch()).into());

@@ -1,9 +1,9 @@
 //! The Raft engine's state machine, on top of [`wiber_state::State`]. It decodes committed entries, applies them,
 //! and passes the results to publishers and subscribers.
 
-use std::{collections::BTreeMap, io, sync::Arc, vec};
+use std::{collections::BTreeMap, io, panic::AssertUnwindSafe, sync::Arc, vec};
 
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{FutureExt as _, Stream, TryStreamExt};
 use openraft::{
     OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
@@ -87,6 +87,29 @@ impl StateMachine {
         let entry = read.next().filter(|entry| entry.log_id.index() == next);
         let missing = || io::Error::other(format!("the log lacks the committed entry {next}"));
         Ok(entry.ok_or_else(missing)?.encode())
+    }
+
+    /// Applies an entry. If that fails or panics, returns an error that names the entry. The error stops the node, so
+    /// nothing is applied to the half-changed state.
+    async fn apply_or_name(&self, entry: &Entry) -> io::Result<Applied> {
+        let ids::LogId { term, index } = entry.log_id;
+        let cause = match AssertUnwindSafe(self.apply_one(entry)).catch_unwind().await {
+            Ok(Ok(applied)) => return Ok(applied),
+            Ok(Err(error)) => error.to_string(),
+            Err(panic) => {
+                let text = panic.downcast_ref::<String>().map(String::as_str);
+                let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+                format!(
+                    "{}. This is a bug in Wiber. If every node stops at this entry, stop them all, copy their data folders, \
+                     and start one with --force-new-cluster --give-up-entry {index}, which deletes this log entry and all \
+                     later ones; see \"An entry that stops every node\" in docs/recovery.md",
+                    text.unwrap_or("a panic")
+                )
+            }
+        };
+        let text = format!("cannot apply log entry {index} of term {term}: {cause}");
+        tracing::error!(target: "node", "{text}");
+        Err(io::Error::other(text))
     }
 
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
@@ -272,7 +295,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 } else {
                     self.next_stored(&mut read, end).await?
                 };
-                let applied = self.apply_one(&entry).await?;
+                let applied = self.apply_or_name(&entry).await?;
                 let is_named = entry.log_id.index >= named.log_id.index();
                 if let Some(responder) = responder.take_if(|_| is_named) {
                     responder.send(applied);

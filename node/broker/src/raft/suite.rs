@@ -21,7 +21,6 @@ use wiber_protocol::{
     config::NetworkKind,
     entry::{Entry, EntryKind},
     ids::{GroupId, RaftId, Vote},
-    membership::Membership,
     rpc::AppendRequest,
 };
 use wiber_state::{Snapshot, StateLimits};
@@ -278,11 +277,8 @@ async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leaders
 async fn a_new_address_does_not_bring_a_removed_member_back() {
     let (own, moved) = (RaftId(1), RaftId(2));
     let (_folder, raft) = start(own).await;
-    let founding = Membership {
-        voter_sets: vec![[own].into()],
-        members: [(own, at("n1"))].into(),
-    };
-    raft.initialize(&founding).await.expect("a new cluster");
+    let members = std::collections::BTreeMap::from([(own.0, at("n1"))]);
+    raft.0.initialize(members).await.expect("a new cluster");
     let is_ready = |state: super::RaftState<'_>| state.is_leader() && state.is_membership_committed();
     let ready = |state: super::RaftState<'_>| is_ready(state).then_some(());
     raft.watch().wait_for(ready).await.expect("a leader");

@@ -65,6 +65,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         Request::Transfer(transfer) => transfer.from_leader.term,
         Request::Snapshot(chunk) => chunk.vote.term,
         Request::Probe(_)
+        | Request::Found(_)
         | Request::Join(_)
         | Request::Forward(_)
         | Request::Grants { .. }

@@ -8,8 +8,10 @@ mod introduce;
 mod worker;
 
 use std::{
+    borrow::BorrowMut,
     collections::{BTreeMap, VecDeque},
     fmt,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -20,7 +22,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, timeout},
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
@@ -44,6 +46,8 @@ use crate::{
 /// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
 /// change.
 pub(crate) const DISK_HANGS: &str = "the disk hangs";
+/// The text of the notice that a node sends while a large request arrives. Peers match this exact text, too.
+pub(crate) const ARRIVING: &str = "a request is arriving";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
 /// The number of latest round trips that a link keeps.
@@ -154,10 +158,16 @@ struct Shared {
     rtts_us: Mutex<VecDeque<u64>>,
     /// When the newest round trip ended.
     measured_at: Mutex<Instant>,
+    /// When a part of a large frame last passed the link, in either direction.
+    moved_at: Mutex<Instant>,
     disk_hangs: AtomicBool,
 }
 
 impl Shared {
+    fn note_movement(&self) {
+        *self.moved_at.lock() = Instant::now();
+    }
+
     fn note_disk(&self, response: &Response) {
         match response {
             Response::Refused(reason) => self.disk_hangs.store(reason == DISK_HANGS, Relaxed),
@@ -208,6 +218,7 @@ impl Link {
             pending: Mutex::new(BTreeMap::new()),
             rtts_us: Mutex::new(VecDeque::new()),
             measured_at: Mutex::new(Instant::now()),
+            moved_at: Mutex::new(Instant::now()),
             disk_hangs: AtomicBool::new(false),
         });
         let worker = Worker {
@@ -334,9 +345,41 @@ impl Link {
             .unwrap_or_else(|_| Err(self.timed_out(max_wait)))
     }
 
+    /// Like [`Self::call`], for a large request or answer: waits as [`Self::unless_stalled`] does.
+    pub(crate) async fn transfer(
+        &self,
+        request: Request,
+        target: RaftId,
+        max_stall: Duration,
+    ) -> Result<Response, LinkError> {
+        let answered = async { self.answer(self.send(request, Some(target)).await).await };
+        self.unless_stalled(Instant::now(), max_stall, answered).await
+    }
+
+    /// Waits for `answer` until `max_stall` after `since`, and longer while large frames keep moving. A fixed timeout
+    /// would repeat a transfer for ever if the link is too slow for it.
+    pub(crate) async fn unless_stalled(
+        &self,
+        mut since: Instant,
+        max_stall: Duration,
+        answer: impl Future<Output = Result<Response, LinkError>>,
+    ) -> Result<Response, LinkError> {
+        let mut answer = pin!(answer);
+        loop {
+            if let Ok(answer) = timeout_at(since + max_stall, &mut answer).await {
+                return answer;
+            }
+            let moved_at = *self.shared.moved_at.lock();
+            if moved_at <= since {
+                return Err(self.timed_out(max_stall));
+            }
+            since = moved_at;
+        }
+    }
+
     /// Waits for the answer to a request. Returns an error if the peer refuses the request.
-    pub(crate) async fn answer(&self, reply: Reply) -> Result<Response, LinkError> {
-        match reply.await {
+    pub(crate) async fn answer(&self, mut reply: impl BorrowMut<Reply>) -> Result<Response, LinkError> {
+        match reply.borrow_mut().await {
             Ok(Ok(Response::Refused(reason))) => Err(LinkError::Refused {
                 peer: self.shared.name.clone(),
                 reason,

@@ -7,6 +7,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use wiber_folder::{
     atomic_file::AtomicFiles,
     identity::{ContinuedLog, Identity, IdentityError},
@@ -26,6 +27,9 @@ struct Inner {
     formed: OnceLock<FormedCluster>,
     /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
     awaited: RwLock<Vec<Member>>,
+    /// The cluster that a founder has announced, until discovery takes it.
+    announced: Mutex<Option<FormedCluster>>,
+    announcement: Notify,
     continues_log: bool,
     stored: Mutex<Identity>,
     path: PathBuf,
@@ -48,6 +52,8 @@ impl SharedIdentity {
             raft_id: identity.raft_id,
             formed,
             awaited: RwLock::new(identity.awaited.clone()),
+            announced: Mutex::default(),
+            announcement: Notify::new(),
             continues_log: identity.continued_log.is_some(),
             stored: Mutex::new(identity),
             path,
@@ -79,6 +85,24 @@ impl SharedIdentity {
             awaited: self.0.awaited.read().clone(),
             ..formed.clone()
         })
+    }
+
+    /// Passes a founder's announcement on to discovery, if this data folder is one of the founding members.
+    pub(crate) fn announce(&self, formed: FormedCluster) {
+        if formed.founding.members.contains_key(&self.0.raft_id) {
+            *self.0.announced.lock() = Some(formed);
+            self.0.announcement.notify_one();
+        }
+    }
+
+    /// Waits for the next call of [`Self::announce`].
+    pub(crate) async fn announced(&self) -> FormedCluster {
+        loop {
+            if let Some(formed) = self.0.announced.lock().take() {
+                return formed;
+            }
+            self.0.announcement.notified().await;
+        }
     }
 
     /// Returns whether the node `name` was left out when the cluster was formed, and has not joined since.

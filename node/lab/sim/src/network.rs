@@ -77,6 +77,10 @@ struct HostState {
     rejects: bool,
     /// How often the node was started on another port than before.
     moves: u16,
+    /// The speed of each connection towards the host. `None` if it has no limit.
+    bytes_per_s: Option<u64>,
+    /// The size of all frames that were sent to the host.
+    sent_bytes: u64,
 }
 
 /// The services that a running node offers on the network, for other nodes and for clients.
@@ -243,6 +247,26 @@ impl Network {
         }
     }
 
+    /// Limits the speed at which each connection carries frames to the host.
+    pub fn slow_down(&self, host: usize, bytes_per_s: u64) {
+        self.0.state.lock().hosts[host].bytes_per_s = Some(bytes_per_s);
+    }
+
+    pub fn bytes_sent_to(&self, host: usize) -> u64 {
+        self.0.state.lock().hosts[host].sent_bytes
+    }
+
+    /// Counts a frame, and returns how long it occupies a slow connection.
+    fn transmit(&self, to: usize, bytes: u64) -> Option<Duration> {
+        let host = &mut self.0.state.lock().hosts[to];
+        host.sent_bytes += bytes;
+        Some(Duration::from_micros(bytes * 1_000_000 / host.bytes_per_s?))
+    }
+
+    fn is_slow(&self, host: usize) -> bool {
+        self.0.state.lock().hosts[host].bytes_per_s.is_some()
+    }
+
     pub fn set_noise(&self, noise: Noise) {
         self.0.state.lock().noise = noise;
     }
@@ -332,6 +356,7 @@ impl Network {
         let reader = ReaderEnd::new(self.clone(), incoming.clone());
         let writer = WriterEnd::new(self.clone(), outgoing.clone());
         Connection {
+            arriving: reader.parts.clone(),
             frames_in: Box::pin(stream::unfold(reader, |reader| async move {
                 let frame = reader.next().await?;
                 Some((frame, reader))

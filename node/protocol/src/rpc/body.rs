@@ -407,6 +407,8 @@ pub enum Request {
         continuous: bool,
         file: bool,
     },
+    /// The founder announces a new cluster to a founding member. The answer is [`Response::Probe`].
+    Found(FormedCluster),
 }
 
 /// The body of a response.
@@ -476,7 +478,7 @@ impl DiskReport {
 impl Request {
     pub fn kind(&self) -> RpcKind {
         match self {
-            Self::Probe(_) => RpcKind::Probe,
+            Self::Probe(_) | Self::Found(_) => RpcKind::Probe,
             Self::Join(_) => RpcKind::Join,
             Self::Append(_) => RpcKind::Append,
             Self::Heartbeat(_) => RpcKind::Heartbeat,

@@ -382,6 +382,11 @@ fn the_frames_for_a_snapshot_and_for_backups_decode_to_themselves() {
             file: false,
         }),
         Body::Response(Response::MissingBackups),
+        Body::Request(Request::Found(FormedCluster {
+            cluster_id: ClusterId(7),
+            founding: Membership::default(),
+            awaited: Vec::new(),
+        })),
     ] {
         let frame = Frame {
             header: header(),

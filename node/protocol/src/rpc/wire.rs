@@ -57,6 +57,7 @@ wire! { Fixed:
         24 => Configuration { known },
         31 => DiskReport { spends_reserve },
         33 => MissingBackups { continuous, file },
+        34 => Found(formed),
     }
     enum Response {
         1 => Probe(reply),

@@ -277,3 +277,29 @@ fn a_cut_at_the_damage_survives_a_power_failure_at_any_step() {
         }
     }
 }
+
+#[test]
+fn any_intact_entry_can_be_given_up_through_a_power_failure_at_any_step() {
+    let files = three_segments();
+    let last = open(&disk_with(&files)).unwrap().recovered.last.unwrap();
+    for (from, steps) in (0..=last.1).flat_map(|from| (0..20).map(move |steps| (from, steps))) {
+        let (disk, dir) = (disk_with(&files), Path::new(DIR));
+        let declared = || Damage::declared(dir, STAMP, &disk, from, last).unwrap();
+        let cut = |damage: Damage| damage.cut(dir, &options(1 << 20, 0), &disk);
+        let damage = declared();
+        disk.cut_power_after(steps);
+        let is_done = cut(damage).is_ok();
+        disk.crash(steps);
+        let rest = match open(&disk).map(|driven| driven.recovered.last) {
+            Ok(end) => end.filter(|(_, index)| *index >= from).map(|_| declared()),
+            Err(error) => Some(damage_of(error)),
+        };
+        if let Some(rest) = rest {
+            assert!(!is_done);
+            cut(rest).unwrap();
+        }
+        let driven = open(&disk).unwrap();
+        assert_eq!(driven.read_all(), entries(0..from, 1, 100), "after {steps} steps");
+        assert_eq!(driven.recovered.lost.map(|lost| lost.from), Some(from));
+    }
+}

@@ -62,8 +62,15 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // No quick retries while the member's disk hangs, because a disk may hang for days.
-        let pause = if look(replica, &link, id).await.is_ok() || link.disk_hangs() {
+        // No quick retries while the member's disk hangs, or while a new data folder has its address. Both may last for
+        // days, and the requests would take a slow link's time from the node that is copying the log.
+        let is_replaced = || {
+            let found = link
+                .connected()
+                .and_then(|connected| Some(connected.hello.as_ref()?.raft_id));
+            found.is_some_and(|found| found != id)
+        };
+        let pause = if look(replica, &link, id).await.is_ok() || link.disk_hangs() || is_replaced() {
             INTERVAL
         } else {
             RETRY_PAUSE

@@ -35,6 +35,10 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
         return false;
     }
     match replica.raft.state(|state| state.leader()) {
+        // The founder of a new cluster stands first, so that the first election has no split vote.
+        None if replica.raft.state(|state| state.term()) == 0 => {
+            return replica.started.elapsed() >= replica.timings.founder_head_start;
+        }
         None => return true,
         // A leader starts no election. During a slow handover, it would compete with its successor.
         Some(leader) if leader == replica.own => return false,

@@ -1,5 +1,5 @@
-//! Starts a new cluster. Its first log entry is the list of the founding members. All of them know this list, so each
-//! of them can write the entry.
+//! Holds the first election of a new cluster. The founder, which is the member with the smallest name, stands at once.
+//! The other members stand only after its head start, see [`crate::cluster::leadership::elections`].
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::replica::Replica;
 /// The pause between two checks whether a member's engine is ready.
 const READY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Writes the first log entry on this node, if the log is empty. The founder, which is the member with the smallest
-/// name, writes the entry first and so wins the first election.
+/// Returns when the first election has begun, or the head start of the founder is over.
 pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCluster) -> anyhow::Result<()> {
-    if !formed.founding.members.contains_key(&replica.own) || replica.raft.is_initialized().await? {
+    let has_begun = || replica.raft.state(|state| state.term()) > 0;
+    if !formed.founding.members.contains_key(&replica.own) || has_begun() {
         return Ok(());
     }
     let founder = formed.founding.members.values().map(|member| &member.name).min();
@@ -31,17 +31,15 @@ pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCl
             )
             .await,
         );
+        if !has_begun() {
+            replica.raft.elect().await?;
+        }
     } else {
         let mut state = replica.raft.watch();
-        let heard = state.wait_for(|state| state.last_log_index());
-        if tokio::time::timeout(replica.timings.founder_head_start, heard)
-            .await
-            .is_ok()
-        {
-            return Ok(());
-        }
+        let heard = state.wait_for(|state| state.leader());
+        drop(tokio::time::timeout(replica.timings.founder_head_start, heard).await);
     }
-    Ok(replica.raft.initialize(&formed.founding).await?)
+    Ok(())
 }
 
 /// Waits until the Raft engine of every other founding member answers requests.

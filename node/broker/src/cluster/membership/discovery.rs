@@ -3,9 +3,9 @@
 //! A node is *blank* while its data folder belongs to no cluster. A blank node asks all configured nodes
 //! whether they have a cluster:
 //!
-//! - If all nodes are blank, the node with the smallest name creates the cluster. This node is the *founder*. It writes
-//!   the cluster's id and members to its disk before it tells them to other nodes. Nodes that `--form-without` names
-//!   are left out, and need not answer.
+//! - If all nodes are blank, the node with the smallest name creates the cluster. This node is the *founder*. It
+//!   announces the cluster to the other members before it stores the cluster itself. So the cluster never exists on the
+//!   founder's disk alone, and survives the founder. Nodes that `--form-without` names are left out, and need not answer.
 //! - If a cluster exists and this node's Raft id is among its founding members, the node adopts that cluster.
 //! - If a cluster exists without this node's Raft id, the node asks to join.
 //!
@@ -18,13 +18,14 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use wiber_folder::identity::{IdentityError, random_cluster_id};
+use wiber_folder::identity::IdentityError;
 use wiber_protocol::{
     ids::{ClusterId, RaftId},
     membership::{Member, Membership},
-    rpc::{FormedCluster, JoinReply, JoinRequest, ProbeReply, ProbeRequest, Request, Response},
+    rpc::{FOUND_FRAMES, FormedCluster, JoinReply, JoinRequest, ProbeReply, ProbeRequest, Request, Response},
     status::Formation,
 };
+use wiber_state::mutant::{self, Mutant};
 
 use crate::{
     platform::runtime,
@@ -111,15 +112,22 @@ impl Discovery {
     /// data folder. Calls `changed` whenever the next [`Step`] differs from the previous one.
     pub(crate) async fn run(&self, changed: impl Fn()) -> Result<(), IdentityError> {
         let mut reported = None;
+        let mut pause = Duration::ZERO;
         while self.identity.formed().is_none() {
-            let answers = self.probe_all(&self.configured).await;
-            let mut step = decide(
-                &self.own,
-                self.identity.raft_id(),
-                &self.configured,
-                &self.without,
-                &answers,
-            );
+            let round = async {
+                tokio::time::sleep(pause).await;
+                let answers = self.probe_all(&self.configured).await;
+                let own_id = self.identity.raft_id();
+                (
+                    decide(&self.own, own_id, &self.configured, &self.without, &answers),
+                    answers,
+                )
+            };
+            let (mut step, answers) = tokio::select! {
+                biased;
+                formed = self.identity.announced() => (Step::Adopt(formed), Vec::new()),
+                decided = round => decided,
+            };
             if self.join_only && matches!(step, Step::Bootstrap { .. } | Step::WaitForFounder { .. }) {
                 step = Step::Conflict {
                     reason:
@@ -138,14 +146,13 @@ impl Discovery {
             }
             match step {
                 Step::Bootstrap { founding, awaited } => {
-                    let cluster_id = random_cluster_id(&mut runtime::rng());
-                    self.adopt(FormedCluster {
-                        cluster_id,
+                    let formed = FormedCluster {
+                        cluster_id: cluster_id_of(&founding),
                         founding,
                         awaited,
-                    })
-                    .await?;
-                    return Ok(());
+                    };
+                    self.announce(&formed).await;
+                    return self.adopt(formed).await;
                 }
                 Step::Adopt(formed) => return self.adopt(formed).await,
                 Step::Join { .. } => {
@@ -157,9 +164,30 @@ impl Discovery {
                 }
                 Step::Wait { .. } | Step::WaitForFounder { .. } | Step::Conflict { .. } => {}
             }
-            tokio::time::sleep(ROUND_PAUSE).await;
+            pause = ROUND_PAUSE;
         }
         Ok(())
+    }
+
+    /// Tells the other founding members of the new cluster. A member that misses this finds the cluster by its probes.
+    async fn announce(&self, formed: &FormedCluster) {
+        let members = formed.founding.members.values();
+        let others = members.filter(|member| member.name != self.own.name);
+        join_all(others.map(|member| async move {
+            let link = self.links.to(member);
+            let is_understood = link
+                .connected()
+                .is_some_and(|connected| connected.frames() >= FOUND_FRAMES);
+            if is_understood
+                && !mutant::is_broken(Mutant::ClusterNotAnnounced)
+                && let Err(error) = link
+                    .call(Request::Found(formed.clone()), None, CALL_TIMEOUT)
+                    .await
+            {
+                tracing::info!(target: "node", "could not announce the new cluster: {error}");
+            }
+        }))
+        .await;
     }
 
     async fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {
@@ -392,6 +420,17 @@ pub(crate) fn decide(
         },
         awaited,
     }
+}
+
+/// Derives a new cluster's id from the random Raft ids of its members. So a founder that crashes after its announcement
+/// founds the same cluster again, and not a second one.
+fn cluster_id_of(founding: &Membership) -> ClusterId {
+    let (mut hasher, mut id) = (blake3::Hasher::new(), [0; 16]);
+    for member in founding.members.keys() {
+        hasher.update(&member.0.to_le_bytes());
+    }
+    hasher.finalize_xof().fill(&mut id);
+    ClusterId(u128::from_le_bytes(id).max(1))
 }
 
 fn sorted(members: &[Member]) -> Vec<&Member> {

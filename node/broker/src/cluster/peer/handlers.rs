@@ -59,12 +59,11 @@ impl Handlers {
     /// must stay in order.
     pub(crate) async fn answer(&self, request: Request, from: RaftId) -> Response {
         match request {
-            Request::Probe(_) => Response::Probe(ProbeReply {
-                name: self.local.member.name.clone(),
-                raft_id: self.local.identity.raft_id(),
-                formed: self.local.identity.introduction(),
-                configured: self.configured.clone(),
-            }),
+            Request::Probe(_) => self.probe_reply(),
+            Request::Found(formed) => {
+                self.local.identity.announce(formed);
+                self.probe_reply()
+            }
             Request::Join(join) => Response::Join(self.joining.handle(join)),
             Request::Hello(hello) => self.introduce(hello).await,
             Request::Configuration { known } => self.local.agreement.answer(known),
@@ -92,6 +91,15 @@ impl Handlers {
                 None => Refusal::Starting.into(),
             },
         }
+    }
+
+    fn probe_reply(&self) -> Response {
+        Response::Probe(ProbeReply {
+            name: self.local.member.name.clone(),
+            raft_id: self.local.identity.raft_id(),
+            formed: self.local.identity.introduction(),
+            configured: self.configured.clone(),
+        })
     }
 
     /// Answers a node that introduces itself on a new connection. Remembers the address of a member.
@@ -200,6 +208,7 @@ impl Handlers {
             }
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
+            | Request::Found(_)
             | Request::Join(_)
             | Request::Hello(_)
             | Request::Entries { .. }

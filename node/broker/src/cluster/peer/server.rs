@@ -3,18 +3,19 @@
 //! Appends are answered in order. Other requests are answered as soon as their results are ready.
 //!
 //! Requests for another cluster or another Raft id are refused, and do not advance the Lamport clock. Peers may send
-//! such requests after this node's data folder was replaced. Discovery probes, requests to join and hellos are exempt
+//! such requests after this node's data folder was replaced. The requests of discovery and hellos are exempt
 //! from this check.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::{SinkExt, StreamExt};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind},
     ids::RaftId,
     rpc::{Body, Frame, Header, Request, Response},
 };
+use wiber_state::mutant::{self, Mutant};
 
 use super::appends;
 use crate::{
@@ -24,7 +25,7 @@ use crate::{
     rpc::{
         frames,
         inbound::{Inbound, InboundConnection},
-        link::{DISK_HANGS, Local},
+        link::{ARRIVING, DISK_HANGS, Local},
         names::Names,
     },
 };
@@ -73,15 +74,59 @@ impl Answers {
 pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
     let writer = write_answers(connection.frames_out, queue, server.clone());
-    let reader = read_requests(connection.frames_in, Answers(answers), server);
+    let (answers, first) = (Answers(answers), OnceLock::new());
+    let reader = read_requests(connection.frames_in, answers.clone(), server.clone(), &first);
     tokio::select! {
         biased;
         reason = reader => reason,
+        reason = report_arrivals(&connection.arriving, &first, &answers, &server) => reason,
         reason = writer => reason,
     }
 }
 
-async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server>) -> String {
+/// Tells the peer regularly that a large request is still arriving, so that the peer keeps waiting for the answer. The
+/// notice has the form of an answer to no request, which every release takes as a sign of life.
+///
+/// `first` is the header of the peer's first request.
+async fn report_arrivals(
+    arriving: &Notify,
+    first: &OnceLock<Header>,
+    answers: &Answers,
+    server: &Server,
+) -> String {
+    loop {
+        arriving.notified().await;
+        let Some(first) = first
+            .get()
+            .filter(|_| !mutant::is_broken(Mutant::ArrivalNotReported))
+        else {
+            continue;
+        };
+        // The leader's heartbeats wait behind its large request.
+        if let Some(replica) = server.replica.get()
+            && replica.raft.state(|state| state.leader()) == Some(first.from)
+        {
+            replica.heard_from_leader();
+        }
+        let no_request = Header {
+            rpc_id: 0,
+            traced: false,
+            ..*first
+        };
+        let notice = Response::Refused(ARRIVING.to_owned());
+        if answers.send(no_request, RpcKind::Append, notice).await.is_none() {
+            return "answers can no longer be sent".to_owned();
+        }
+        tokio::time::sleep(server.local.timings.heartbeat).await;
+    }
+}
+
+async fn read_requests(
+    mut input: FramesIn,
+    answers: Answers,
+    server: Arc<Server>,
+    first: &OnceLock<Header>,
+) -> String {
     let slots = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
     // Passes appends to the engine. Dropping the queue tells the engine that no more appends will come.
     let mut append_queue = None;
@@ -117,6 +162,7 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
             .is_none_or(|registered| registered.peer != header.from)
         {
             registered = Some(server.inbound.register(header.from));
+            first.get_or_init(|| header);
         }
         note(&header, &request, &server);
         if let Request::Hello(hello) = &request {
@@ -174,7 +220,10 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
 /// Returns the reason to refuse a frame. `None` if the frame is accepted.
 fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String> {
     let (cluster, own) = server.local.identity.ids();
-    if matches!(request, Request::Probe(_) | Request::Join(_) | Request::Hello(_)) {
+    if matches!(
+        request,
+        Request::Probe(_) | Request::Found(_) | Request::Join(_) | Request::Hello(_)
+    ) {
         return None;
     }
     if header.cluster.is_none() || header.cluster != cluster {

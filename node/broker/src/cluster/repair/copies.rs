@@ -103,7 +103,7 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
     loop {
         let from = start + entries.len() as u64;
         let request = Request::Entries { from, to: end };
-        let Ok(Response::Entries(mut reply)) = link.call(request, Some(hello.raft_id), timings.append).await
+        let Ok(Response::Entries(mut reply)) = link.transfer(request, hello.raft_id, timings.append).await
         else {
             return Offer::Silent;
         };

@@ -48,7 +48,7 @@ async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetc
         let request = Request::Cut {
             offset: bytes.len() as u64,
         };
-        match link.call(request, Some(target), timings.append).await.ok()? {
+        match link.transfer(request, target, timings.append).await.ok()? {
             Response::Cut(part) if part.is_empty() => break,
             Response::Cut(part) => bytes.extend_from_slice(&part),
             _ => return None,

@@ -55,6 +55,17 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
     }
 }
 
+/// Warns if `--give-up-entry` has no effect. The node still starts, because the option may be left over from a repair.
+pub(crate) fn report_unused(given_up: Option<u64>, lost: Option<LostTail>) {
+    if let Some(index) = given_up.filter(|index| lost.is_none_or(|lost| lost.from != *index)) {
+        tracing::warn!(
+            target: "storage",
+            "ignored --give-up-entry {index}: nothing is deleted, because this node has lost no write at that index. An \
+             intact entry is given up only when --force-new-cluster makes a new cluster"
+        );
+    }
+}
+
 fn waiting(from: u64, silent: &[String]) -> String {
     let cause = format!(
         "this node's log was damaged or incomplete from entry {from} on, which may have been acknowledged"

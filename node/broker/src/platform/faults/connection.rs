@@ -108,6 +108,7 @@ impl Faults {
     ) -> Connection {
         let peer = Arc::new(OnceLock::new());
         Connection {
+            arriving: connection.arriving,
             frames_out: self.queued(connection.frames_out, peer.clone()),
             frames_in: Box::pin(connection.frames_in.inspect_ok(move |frame| {
                 if peer.get().is_none()

@@ -8,10 +8,10 @@ use tokio::{sync::mpsc, time::timeout};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind},
     membership::Member,
-    rpc::{Body, Frame},
+    rpc::{Body, Frame, Response},
 };
 
-use super::{Connected, LinkError, Local, Outgoing, Pending, Presence, Shared, introduce};
+use super::{ARRIVING, Connected, LinkError, Local, Outgoing, Pending, Presence, Shared, introduce};
 use crate::{
     platform::{
         runtime,
@@ -149,10 +149,13 @@ impl Worker {
             self.local.clone(),
         );
         tokio::pin!(writer);
-        tokio::select! {
-            biased;
-            reason = &mut reader => reason,
-            reason = &mut writer => reason,
+        loop {
+            tokio::select! {
+                biased;
+                reason = &mut reader => return reason,
+                reason = &mut writer => return reason,
+                () = connection.arriving.notified() => self.shared.note_movement(),
+            }
         }
     }
 }
@@ -265,6 +268,10 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         let Body::Response(response) = frame.body else {
             return "the peer sent a request instead of an answer".to_owned();
         };
+        if matches!(&response, Response::Refused(text) if text == ARRIVING) {
+            shared.note_movement();
+            continue;
+        }
         let Some(pending) = shared.pending.lock().remove(&frame.header.rpc_id) else {
             continue;
         };
@@ -299,7 +306,9 @@ fn is_silent(shared: &Shared, local: &Local, heard_us: u64) -> bool {
         .min();
     let silence_us = u64::try_from(local.timings.silence.as_micros()).unwrap_or(u64::MAX);
     let long_ago = local.clock.monotonic_us().saturating_sub(silence_us);
-    heard_us <= long_ago && oldest_us.is_some_and(|oldest_us| oldest_us <= long_ago)
+    heard_us <= long_ago
+        && shared.moved_at.lock().elapsed() >= local.timings.silence
+        && oldest_us.is_some_and(|oldest_us| oldest_us <= long_ago)
 }
 
 fn jittered(pause: Duration) -> Duration {

@@ -111,6 +111,9 @@ impl Network {
         let dice = &self.0.dice;
         let mut fate = "";
         let mut after = self.latency();
+        if let Some(busy) = self.transmit(pipe.to, frame.len() as u64) {
+            after = after.max(pipe.backlog()) + busy;
+        }
         let mut keeps_order = true;
         if dice.permille(noise.drop) {
             if stands.loss {

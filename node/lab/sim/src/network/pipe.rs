@@ -8,11 +8,14 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},
 };
+use wiber_broker::platform::transport::LARGE_FRAME_BYTES;
 
 use super::Network;
 
 /// Maximum number of frames in transit. At this limit the writer waits, as with a full socket buffer.
 const FRAMES: usize = 512;
+/// The time between two parts of a large frame on a slow connection.
+const PART_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Pipe {
     pub(super) connection: u64,
@@ -87,6 +90,11 @@ impl Pipe {
         !self.state.lock().queue.is_empty()
     }
 
+    /// Returns the time until all frames in transit have arrived.
+    pub(super) fn backlog(&self) -> Duration {
+        self.state.lock().last_at - Instant::now()
+    }
+
     /// Breaks the connection. Both sides get an error, and frames in transit are lost.
     pub(super) fn reset(&self) {
         let mut state = self.state.lock();
@@ -144,6 +152,8 @@ impl Pipe {
 pub(super) struct ReaderEnd {
     network: Network,
     pipe: Arc<Pipe>,
+    /// Notified while a large frame arrives over a slow connection.
+    pub(super) parts: Arc<Notify>,
 }
 
 enum Next {
@@ -154,7 +164,11 @@ enum Next {
 
 impl ReaderEnd {
     pub(super) fn new(network: Network, pipe: Arc<Pipe>) -> Self {
-        Self { network, pipe }
+        Self {
+            network,
+            pipe,
+            parts: Arc::default(),
+        }
     }
 
     pub(super) async fn next(&self) -> Option<io::Result<Bytes>> {
@@ -179,6 +193,7 @@ impl ReaderEnd {
 
     fn look(&self) -> Next {
         let is_blocked = self.network.is_blocked(self.pipe.from, self.pipe.to);
+        let is_slow = self.network.is_slow(self.pipe.to);
         let mut state = self.pipe.state.lock();
         let now = Instant::now();
         if state.end == End::Reset {
@@ -187,7 +202,11 @@ impl ReaderEnd {
         if is_blocked && !std::mem::take(&mut state.is_released) {
             return Next::Wait(None);
         }
-        if let Some((at, _)) = state.queue.front() {
+        if let Some((at, frame)) = state.queue.front() {
+            if *at > now && is_slow && frame.len() > LARGE_FRAME_BYTES {
+                self.parts.notify_one();
+                return Next::Wait(Some((now + PART_PAUSE).min(*at)));
+            }
             if *at > now {
                 return Next::Wait(Some(*at));
             }

@@ -71,6 +71,7 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
         Request::Vote(request) => vote(f, "vote", request),
         Request::PreVote(request) => vote(f, "pre-vote", request),
         Request::Probe(_) => f.write_str("probe"),
+        Request::Found(formed) => write!(f, "found {}", formed.cluster_id),
         Request::Join(join) => write!(f, "join as {}", join.raft_id),
         Request::Transfer(transfer) => write!(f, "transfer to {}", transfer.to),
         Request::Snapshot(chunk) => write!(f, "snapshot {} from byte {}", At(chunk.last), chunk.offset),

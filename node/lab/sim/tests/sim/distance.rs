@@ -15,7 +15,7 @@ use wiber_sim::{
 
 const SEEDS: u64 = 8;
 
-async fn until(mut holds: impl FnMut() -> bool, longest: Duration) -> bool {
+pub(crate) async fn until(mut holds: impl FnMut() -> bool, longest: Duration) -> bool {
     let wait = async {
         while !holds() {
             sleep(Duration::from_millis(10)).await;
@@ -36,7 +36,7 @@ fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
 }
 
 /// Publishes a record through the node `host`, and returns how long the answer took.
-async fn publish(cluster: &Cluster, host: usize) -> Result<Duration, String> {
+pub(crate) async fn publish(cluster: &Cluster, host: usize) -> Result<Duration, String> {
     let mut wire = Wire::connect(cluster, host).expect("a node that listens");
     let start = Instant::now();
     wire.send("PUB t x").await.expect("a node that listens");

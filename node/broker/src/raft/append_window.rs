@@ -1,0 +1,93 @@
+//! The unanswered appends to one follower.
+//!
+//! Every other request to the follower waits behind them, and they are sent in vain if the leader changes. So the window
+//! follows the link's speed, as that of TCP does: it grows while answers come soon, and halves when they are late.
+
+use std::{collections::VecDeque, time::Duration};
+
+use tokio::time::Instant;
+use wiber_protocol::rpc::Response;
+
+use super::{APPEND_BYTES, types::LogId};
+use crate::rpc::{
+    APPEND_WINDOW,
+    link::{Link, LinkError, Reply},
+};
+
+/// The bounds of the window's size. When the unanswered appends have reached that size, the next one waits.
+const MIN_BYTES: usize = 2 * APPEND_BYTES;
+const MAX_BYTES: usize = APPEND_WINDOW * APPEND_BYTES;
+
+pub(super) struct AppendWindow {
+    unanswered: VecDeque<Sent>,
+    bytes: usize,
+    max_bytes: usize,
+    /// The time of the newest answer. An append's timeout begins only when the append before it is answered.
+    answered_at: Instant,
+    max_stall: Duration,
+}
+
+struct Sent {
+    last: Option<LogId>,
+    bytes: usize,
+    at: Instant,
+    reply: Reply,
+}
+
+pub(super) struct Answered {
+    /// The append's last entry, if it had entries.
+    pub last: Option<LogId>,
+    /// Whether the answer took more than half the timeout.
+    pub is_late: bool,
+    pub answer: Result<Response, LinkError>,
+}
+
+impl AppendWindow {
+    pub(super) fn new(max_stall: Duration) -> Self {
+        Self {
+            unanswered: VecDeque::new(),
+            bytes: 0,
+            max_bytes: MIN_BYTES,
+            answered_at: Instant::now(),
+            max_stall,
+        }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.unanswered.len() < APPEND_WINDOW && self.bytes < self.max_bytes
+    }
+
+    pub(super) fn push(&mut self, last: Option<LogId>, bytes: usize, reply: Reply) {
+        let at = Instant::now();
+        self.bytes += bytes;
+        self.unanswered.push_back(Sent {
+            last,
+            bytes,
+            at,
+            reply,
+        });
+    }
+
+    /// Waits for the answer to the oldest append. Returns `None` if all are answered. Cancelling the wait loses nothing.
+    pub(super) async fn next_answer(&mut self, link: &Link) -> Option<Answered> {
+        let oldest = self.unanswered.front_mut()?;
+        let since = oldest.at.max(self.answered_at);
+        let answer = link.answer(&mut oldest.reply);
+        let answer = link.unless_stalled(since, self.max_stall, answer).await;
+        let Sent { last, bytes, at, .. } = self.unanswered.pop_front()?;
+        self.answered_at = Instant::now();
+        self.bytes -= bytes;
+        let is_late = self.answered_at - at > self.max_stall / 2;
+        let max_bytes = if is_late {
+            self.max_bytes / 2
+        } else {
+            self.max_bytes + bytes
+        };
+        self.max_bytes = max_bytes.clamp(MIN_BYTES, MAX_BYTES);
+        Some(Answered {
+            last,
+            is_late,
+            answer,
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! Keeps a leader from sending entries that a follower already has, or cannot use yet.
+//!
+//! The engine finds the end of a follower's log by binary search, and sends entries with each attempt. It also repeats
+//! the entries whose answers were lost. On a slow link, that can cost many times what the follower lacks. So the leader
+//! first asks with appends that have no entries: a follower accepts such an append only if it has the previous entry.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use wiber_protocol::rpc::Response;
+use wiber_state::mutant::{self, Mutant};
+
+use super::{
+    convert,
+    network::{Peer, PeerCheck, Rpc},
+    types::{LogId, TypeConfig},
+};
+
+type Append = AppendEntriesRequest<TypeConfig>;
+type Answer = Rpc<AppendResult<TypeConfig>>;
+
+/// A smaller append is sent without asking, which saves round trips after an election.
+const MIN_BYTES: usize = 4 << 10;
+
+pub(super) fn size_bytes(append: &Append) -> usize {
+    append
+        .entries
+        .iter()
+        .map(|entry| entry.encode().bytes().len())
+        .sum()
+}
+
+/// Removes the entries that the peer already has from `append`. Breaks with the answer if nothing needs to be sent. No
+/// other append may be under way.
+pub(super) async fn skip<C: PeerCheck>(
+    peer: &Peer<C>,
+    append: &mut Append,
+    max_wait: Duration,
+) -> ControlFlow<Answer> {
+    if size_bytes(append) < MIN_BYTES || mutant::is_broken(Mutant::ProbesCarryEntries) {
+        return ControlFlow::Continue(());
+    }
+    match ask(peer, append, append.prev_log_id, max_wait).await {
+        Ok(Ok(_)) => {}
+        refused => return ControlFlow::Break(refused),
+    }
+    // The peer has the first `held` entries, and lacks those from `lacked` on. Usually it has none or all.
+    let count = append.entries.len();
+    let (mut held, mut lacked) = (0, count);
+    while held < lacked {
+        let at = match held {
+            0 => 0,
+            _ if lacked == count => count - 1,
+            _ => usize::midpoint(held, lacked),
+        };
+        match ask(peer, append, Some(append.entries[at].log_id), max_wait).await {
+            Ok(Ok(_)) => held = at + 1,
+            Ok(Err(AppendError::Conflict { .. })) => lacked = at,
+            failed => return ControlFlow::Break(failed),
+        }
+    }
+    if let Some(last_held) = append.entries.drain(..held).next_back() {
+        append.prev_log_id = Some(last_held.log_id);
+    }
+    if append.entries.is_empty() {
+        return ControlFlow::Break(Ok(Ok(append.prev_log_id)));
+    }
+    ControlFlow::Continue(())
+}
+
+/// Asks whether the peer has the entry `at`.
+async fn ask<C: PeerCheck>(peer: &Peer<C>, append: &Append, at: Option<LogId>, max_wait: Duration) -> Answer {
+    let question = peer.append(Append {
+        vote: append.vote,
+        prev_log_id: at,
+        leader_commit: append.leader_commit,
+        entries: Vec::new(),
+    });
+    match peer.transfer(question, max_wait).await? {
+        Response::Append(reply) => Ok(convert::append_result(&reply)),
+        _ => peer.mismatch(),
+    }
+}

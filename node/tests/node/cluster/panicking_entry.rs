@@ -1,0 +1,77 @@
+//! Tests the way back to a working cluster after a log entry has made `apply` panic.
+
+use std::fs;
+
+use crate::{
+    cluster::assert_complete,
+    support::{cluster::Cluster, rows::rows},
+};
+
+/// Runs a node until it ends with `code`. Returns what it has logged and printed.
+fn run_to_end(cluster: &mut Cluster, at: usize, options: &[&str], code: i32) -> String {
+    let stderr = cluster.path(&format!("n{}.stderr", at + 1));
+    let files = [stderr, cluster.node_folder(at).join("logs/console.log")];
+    for file in &files {
+        fs::write(file, "").expect("a writable file");
+    }
+    cluster.start_node_with(at, options);
+    let status = cluster.wait_for_exit(at);
+    let said = files
+        .map(|file| fs::read_to_string(file).expect("a file"))
+        .concat();
+    assert_eq!(status.code(), Some(code), "{said}");
+    said
+}
+
+#[test]
+fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
+    let mut cluster = Cluster::steady();
+    for at in 0..3 {
+        cluster.set_variable(at, "WIBER_MUTANT_PANIC_TOPIC", "poison");
+        cluster.start_node(at);
+    }
+    let at = cluster.wait_for_leader();
+    cluster.publish_surely("t", "before");
+    let mut conn = cluster.conn(at);
+    conn.send("PUB poison --id fatal x\n");
+    assert_eq!(cluster.wait_for_exit(at).code(), Some(1));
+    cluster.kill_all();
+
+    let said = run_to_end(&mut cluster, at, &[], 2);
+    let (_, way_out) = said.split_once("start one with ").expect(&said);
+    let options: Vec<&str> = way_out.split([' ', ',']).take(3).collect();
+    let named = format!("cannot apply log entry {} of term", options[2]);
+    assert!(said.contains(&named), "{said}");
+    for (options, code, words) in [
+        (&options[1..], 2, "ignored --give-up-entry"),
+        (&[options[0], options[1], "0"], 2, "keeps no earlier state"),
+        (&[options[0], options[1], "9999"], 2, "Use a node that has entry"),
+        (
+            &[options[0], options[1], options[2], "--prepare"],
+            0,
+            r#"given up: in topic "poison", messages and jobs: 1; first ids: ["fatal"]"#,
+        ),
+    ] {
+        let said = run_to_end(&mut cluster, at, options, code);
+        assert!(said.contains(words), "{said}");
+    }
+
+    // Neither options that are left over nor a repeated command delete the new cluster's messages.
+    for (options, id) in [(&options[..], "first"), (&options[..], "second"), (&[], "third")] {
+        cluster.start_node_with(at, options);
+        cluster.wait_for_leader();
+        cluster.publish_surely("t", id);
+        cluster.kill(at);
+    }
+    let said = run_to_end(&mut cluster, at, &options, 2);
+    assert!(said.contains("is already given up"), "{said}");
+
+    cluster.start_node(at);
+    cluster.wait_for_leader();
+    for other in [(at + 1) % 3, (at + 2) % 3] {
+        cluster.start_node_with(other, &["--rebuild"]);
+    }
+    let acknowledged = ["before", "first", "second", "third"].map(str::to_owned);
+    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert!(rows(&cluster.settled_history("poison")).is_empty());
+}
