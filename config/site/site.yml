@@ -74,6 +74,7 @@ nav:
           - work.md
           - jobs.md
           - steps.md
+          - pairs.md
           - schedules.md
           - outbox.md
       - Keep messages:
@@ -101,6 +102,7 @@ nav:
           - restore-queue.md
           - upgrade.md
           - disks.md
+          - following.md
           - recovery.md
           - troubleshooting.md
   - Reference:

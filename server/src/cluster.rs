@@ -149,6 +149,22 @@ impl Cluster {
         self.update(|builder| builder.add_node(spec))
     }
 
+    pub(crate) fn move_node(&self, node: usize, spec: &NodeSpec) {
+        self.update(|builder| builder.move_node(node, spec));
+    }
+
+    /// Returns whether the node sends its status.
+    pub(crate) fn is_live(&self, node: usize) -> bool {
+        self.inner.builder.lock().is_live(node)
+    }
+
+    /// Notes the nodes that `cluster.yaml` lists now.
+    pub(crate) fn set_listed(&self, nodes: Vec<NodeSpec>) {
+        let mut builder = self.inner.builder.lock();
+        builder.listed = nodes;
+        replace(&self.inner.topology, builder.topology());
+    }
+
     /// Removes a node from the view.
     pub(crate) fn remove_node(&self, node: usize) {
         self.inner.evidence.lock().remove(node);

@@ -19,13 +19,14 @@ use crate::{
     goals::Goals,
     http::{self, leptos_options},
     messages::Messages,
+    moves::{Moves, as_seen_here},
     node_connections,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
     notices::Notices,
     reach::{Https, Keyring, ReachOptions, TokenCommand, TokenError},
     request,
-    supervisor::{Launcher, NodesStarted, Supervisor, is_this_machine},
+    supervisor::{Launcher, NodesStarted, Supervisor},
     ws::Sockets,
 };
 
@@ -230,10 +231,22 @@ impl Gateway {
         let data_root = self.launcher.data_root.clone();
         let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
         notices.start(cluster.ids(), &closing);
+        let path = self.launcher.config.clone();
         let supervisor = Supervisor::new(&self.config, self.launcher, cluster.clone());
         let client = node_connections::client(&self.config, &connections);
         client.set_witnesses(&self.config.nodes);
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
+        let moves = Moves {
+            path,
+            cluster: cluster.clone(),
+            supervisor: supervisor.clone(),
+            client: client.clone(),
+        };
+        tokio::spawn(
+            closing
+                .clone()
+                .run_until_cancelled_owned(moves.follow(self.config.nodes)),
+        );
         let faults = Faults {
             cluster: cluster.clone(),
             supervisor: supervisor.clone(),
@@ -292,16 +305,4 @@ impl Gateway {
         });
         audit.end_period();
     }
-}
-
-/// Returns the cluster as this machine sees it. Nodes of this machine are reached at their own address, because the one
-/// that they have for other machines may not work here.
-fn as_seen_here(file: &ConfigFile) -> ClusterConfig {
-    let mut config = file.cluster();
-    for (node, entry) in config.nodes.iter_mut().zip(&file.nodes) {
-        if node.host != entry.host && is_this_machine(&entry.host) {
-            node.host.clone_from(&entry.host);
-        }
-    }
-    config
 }

@@ -42,6 +42,7 @@ mod lifetime;
 mod logging;
 mod members;
 mod messages;
+mod moves;
 mod node_connections;
 mod node_events;
 mod node_login;

@@ -103,10 +103,11 @@ impl Reader {
         }
     }
 
-    async fn run(self) {
+    async fn run(mut self) {
         let mut state = self.supervisor.state(self.index);
         let mut denial_logged = LogInterval::default();
         loop {
+            self.spec = self.supervisor.spec(self.index);
             let opened = EventStream::open(&self.spec.host, self.spec.admin_port()).await;
             let denial = match &opened {
                 Err(StreamError::Admin(error)) if error.is_denied() => Some(format!(

@@ -109,12 +109,24 @@ impl Supervisor {
         let index = {
             let mut slots = self.inner.slots.write();
             slots.push(Arc::clone(&slot));
-            self.inner.cluster.add_node(&slot.spec)
+            self.inner.cluster.add_node(&slot.spec())
         };
         if let Some(reason) = slot.start_refusal() {
             self.inner.cluster.refuse_start(index, Some(format!("{reason}.")));
         }
         index
+    }
+
+    /// Gives a node another address.
+    pub(crate) async fn move_to(&self, index: usize, spec: NodeSpec) {
+        let slot = self.slot(index);
+        self.inner.cluster.move_node(index, &spec);
+        let moved = tokio::task::spawn_blocking(move || slot.move_to(spec));
+        moved.await.expect("looking up a host name does not panic");
+        let refusal = self.slot(index).start_refusal();
+        self.inner
+            .cluster
+            .refuse_start(index, refusal.map(|reason| format!("{reason}.")));
     }
 
     /// Removes a node that [`Self::add`] has added. Its process is left alone.
@@ -137,7 +149,7 @@ impl Supervisor {
 
     /// Returns the name and the address of a node.
     pub(crate) fn spec(&self, index: usize) -> NodeSpec {
-        self.slot(index).spec.clone()
+        self.slot(index).spec()
     }
 
     /// Returns a receiver for the state of a node's process. `index` is the position of the node.
@@ -175,12 +187,12 @@ impl Supervisor {
                 if holder.is_none()
                     && self.inner.launcher.starts_nodes
                     && slot.is_local()
-                    && identify::has_other_data_root(pid, &slot.spec.id, &self.inner.launcher.data_root)
+                    && identify::has_other_data_root(pid, &slot.id, &self.inner.launcher.data_root)
                 {
                     return false;
                 }
                 let is_ours =
-                    slot.is_local() && (holder.is_some() || identify::was_started_as(pid, &slot.spec.id));
+                    slot.is_local() && (holder.is_some() || identify::was_started_as(pid, &slot.id));
                 let by_gateway = holder.is_some_and(|holder| holder.started_by == StartedBy::Gateway);
                 if !(is_ours && self.adopt(index, pid, by_gateway)) {
                     self.set_remote(index, pid);
@@ -205,11 +217,11 @@ impl Supervisor {
         let slot = self.slot(index);
         let is_lost = slot.current.lock().process.is_none() && slot.state.borrow().is_running();
         if is_lost {
-            let how = format!("no longer answers on {}", slot.spec.host);
+            let how = format!("no longer answers on {}", slot.spec().host);
             self.inner.cluster.record_action(
                 index,
                 &GatewayAction::Silent {
-                    host: slot.spec.host.clone(),
+                    host: slot.spec().host,
                 },
             );
             self.set_state(
@@ -321,7 +333,7 @@ impl Supervisor {
         let ended = std::mem::take(&mut *slot.current.lock());
         let expected = ended.requested != StopRequest::None;
         let last_error = if ended.by_gateway {
-            self.inner.launcher.last_error(&slot.spec.id)
+            self.inner.launcher.last_error(&slot.id)
         } else {
             None
         };

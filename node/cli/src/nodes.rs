@@ -24,7 +24,7 @@ use wiber_protocol::{
 use self::running::RunningCluster;
 pub(crate) use self::{
     find::{DEFAULT_CONFIG, SYSTEM_CONFIG, config_from_environment, config_in_current_folder},
-    own_cluster::{NodeError, OwnCluster, cluster_of},
+    own_cluster::{NodeError, OwnCluster, ask_client_port, cluster_of},
 };
 use crate::{
     admin,
@@ -97,6 +97,14 @@ impl NodesOptions {
             self.check_cluster_id(&nodes).map_err(usage)?;
         }
         Ok(nodes)
+    }
+
+    /// Returns the nodes that the configuration file has now. `None` if there is no file, or while it is edited and invalid.
+    pub(crate) async fn read_again(&self) -> Option<Vec<NodeSpec>> {
+        let path = self.config_file()?.to_owned();
+        // A pipe can be read only once.
+        let read = move || path.is_file().then(|| read_config(&path).ok())?;
+        Some(tokio::task::spawn_blocking(read).await.ok()??.cluster().nodes)
     }
 
     /// Like [`Self::resolve`], without [`Self::check_cluster_id`].

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use wiber_client::{Client, ClientOptions};
 use wiber_protocol::{
     config::{ClusterConfig, Limits, NodeSpec, Retention},
@@ -94,31 +94,31 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 }
 
 /// Creates the client of a command that can run for long. It continues with the new nodes when the configuration file
-/// changes. Without a file, it learns the nodes from the cluster.
+/// changes, and learns further members from the cluster.
 pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
-    let client = client(nodes);
+    let client = client(nodes.clone());
     // The nodes may have been down when the command began.
     if let Some(expected) = options.expected_cluster() {
         client.expect_cluster(&expected);
     }
-    if options.config_file().is_some() {
-        tokio::spawn(follow_config(client.clone(), options.clone()));
-    } else {
-        let client = client.clone();
-        // If no node answers, the command's own requests report that.
-        tokio::spawn(async move { client.discover().await });
-    }
+    tokio::spawn(follow(client.clone(), nodes, options.clone()));
     client
 }
 
-async fn follow_config(client: Client, options: NodesOptions) {
+async fn follow(client: Client, mut given: Vec<NodeSpec>, options: NodesOptions) {
     loop {
-        sleep(CONFIG_CHECK_INTERVAL).await;
-        let options = options.clone();
-        // A file that is being edited may be incomplete. Then the client keeps its nodes.
-        if let Ok(Ok(nodes)) = spawn_blocking(move || options.resolve()).await {
-            client.set_nodes(&nodes);
-        }
+        // If no node answers, the command's own requests report that.
+        drop(client.discover().await);
+        let differs = |nodes: &Vec<NodeSpec>| {
+            nodes.len() != given.len() || nodes.iter().any(|node| !given.contains(node))
+        };
+        given = loop {
+            sleep(CONFIG_CHECK_INTERVAL).await;
+            if let Some(nodes) = options.read_again().await.filter(differs) {
+                break nodes;
+            }
+        };
+        client.set_nodes(&given);
     }
 }
 

@@ -4,6 +4,7 @@
 //! another cluster. So the client uses a learned address only after the node there has named the same cluster id.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, PoisonError, Weak},
     time::Duration,
 };
@@ -119,21 +120,30 @@ impl Discovery {
     }
 
     async fn refresh(&mut self, client: &Inner) -> Result<(), ConnectError> {
-        let Some(NodesLine {
-            cluster_id,
-            mut nodes,
-        }) = client.members().await?
-        else {
-            return Ok(());
-        };
-        nodes.retain(|node| {
-            self.given
-                .iter()
-                .all(|given| (&given.host, given.port) != (&node.host, node.port))
-        });
+        let members = client.members().await;
+        match (&members, client.dialer.cluster()) {
+            (Ok(Some(line)), _) => {
+                client.dialer.note(line);
+                self.learn(client, &line.cluster_id, line.nodes.clone()).await;
+            }
+            // All known members may have been replaced since the last refresh.
+            (_, Some(own)) => {
+                let leads = [self.learned.clone(), client.dialer.leads()].concat();
+                self.learn(client, &own, leads).await;
+            }
+            _ => {}
+        }
+        members.map(drop)
+    }
+
+    /// Uses those of `nodes` that are in the cluster, beside the given ones.
+    async fn learn(&mut self, client: &Inner, cluster_id: &str, mut nodes: Vec<NodeSpec>) {
+        let address = |node: &NodeSpec| (node.host.clone(), node.port);
+        let mut seen: BTreeSet<_> = self.given.iter().map(address).collect();
+        nodes.retain(|node| seen.insert(address(node)));
         nodes.truncate(MAX_LEARNED);
         let checks = nodes.into_iter().map(|node| async {
-            let is_member = self.learned.contains(&node) || client.is_in_cluster(&node, &cluster_id).await;
+            let is_member = self.learned.contains(&node) || client.is_in_cluster(&node, cluster_id).await;
             is_member.then_some(node)
         });
         self.learned = join_all(checks).await.into_iter().flatten().collect();
@@ -142,7 +152,6 @@ impl Discovery {
             let nodes = [&self.given[..], &self.learned].concat();
             client.nodes.set(&nodes, &client.dialer);
         }
-        Ok(())
     }
 }
 
@@ -164,6 +173,7 @@ impl Inner {
     async fn members(&self) -> Result<Option<NodesLine>, ConnectError> {
         let mut has_node = false;
         let judge = |Answer { reply, .. }| {
+            self.dialer.note_refusal(&reply);
             has_node |=
                 reply == "ERR unknown" || matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
             Ok(NodesLine::parse(&reply).ok_or_else(|| Reason::said(&reply)))

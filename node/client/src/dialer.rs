@@ -1,8 +1,8 @@
 //! Opens connections to the nodes of the client's cluster, and to no others.
 //!
 //! Each connection begins with `NODES`, whose answer names the node's cluster. If that is not the client's cluster, all
-//! addresses are asked ([`Census`]). The first census chooses the cluster. Later, only a majority of the addresses makes the
-//! client change to another one.
+//! addresses are asked ([`Census`]). The first census chooses the cluster. Later, only a majority of the addresses, or of the
+//! last known members, makes the client change to another one.
 
 mod greeting;
 
@@ -35,6 +35,9 @@ use crate::{
 /// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
 
+/// A member ends when only other clusters have answered for this long. Until then, the nodes of a restored cluster may be starting.
+const STRANDED_PATIENCE: Duration = Duration::from_mins(5);
+
 /// The id of a cluster.
 pub(crate) type ClusterId = Arc<str>;
 
@@ -60,6 +63,23 @@ pub(crate) enum Use {
 struct Voters {
     used: Vec<NodeSpec>,
     witnesses: Vec<NodeSpec>,
+    /// The members that the client's cluster has last listed.
+    members: Vec<NodeSpec>,
+    /// The addresses that a removed node has last named.
+    referred: Vec<NodeSpec>,
+    /// When a node of another cluster was refused, if no node of the client's cluster has answered since.
+    stranded_since: Option<Instant>,
+}
+
+impl Voters {
+    /// Returns whether most members name the cluster `new`, and no address names another one. The addresses of former members
+    /// stay silent for ever, and must not keep the client from a restored cluster.
+    fn have_changed_to(&self, new: &str, census: &Census) -> bool {
+        let vote = |node| census.vote_of(node);
+        let mut votes = self.used.iter().chain(&self.witnesses).filter_map(vote);
+        votes.all(|named| named == new)
+            && 2 * self.members.iter().filter_map(vote).count() > self.members.len()
+    }
 }
 
 #[derive(Debug)]
@@ -123,6 +143,35 @@ impl Dialer {
         self.voters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Notes a node's answer to `NODES`.
+    pub(crate) fn note(&self, line: &NodesLine) {
+        if self.cluster().is_some_and(|own| *own == line.cluster_id) {
+            let mut voters = self.voters();
+            voters.members.clone_from(&line.nodes);
+            voters.stranded_since = None;
+        }
+    }
+
+    /// Notes a node's refusal of `NODES`.
+    pub(crate) fn note_refusal(&self, line: &str) {
+        if let Some(referred) = NodesLine::referred(line) {
+            self.voters().referred = referred;
+        }
+    }
+
+    /// Returns the addresses at which the cluster may be if no used node serves.
+    pub(crate) fn leads(&self) -> Vec<NodeSpec> {
+        let voters = self.voters();
+        [&voters.members[..], &voters.referred].concat()
+    }
+
+    /// Returns whether the client has long reached only another cluster, to which it may not change.
+    pub(crate) fn is_stranded(&self) -> bool {
+        self.voters()
+            .stranded_since
+            .is_some_and(|since| since.elapsed() >= STRANDED_PATIENCE)
+    }
+
     /// Connects to `node`, if it is in the client's cluster.
     pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec, used: Use) -> Result<Opened, NotOpened> {
         self.open_with(self.outside.connect(node), node, used).await
@@ -136,9 +185,17 @@ impl Dialer {
         used: Use,
     ) -> Result<Opened, NotOpened> {
         let name = (used == Use::Changes).then(|| ConnectionName::from_random(self.outside.random_u64()));
-        let greeted = greeting::greet(connecting, node, &self.options, name).await?;
+        let greeted = greeting::greet(connecting, node, &self.options, name).await;
+        if let Err(NotOpened::Unavailable(line)) = &greeted {
+            self.note_refusal(line);
+        }
+        let greeted = greeted?;
         let cluster = match greeted.nodes {
-            Some(line) => Some(self.admit(node, line).await.map_err(NotOpened::Failed)?),
+            Some(line) => {
+                let cluster = self.admit(node, line.clone()).await.map_err(NotOpened::Failed)?;
+                self.note(&line);
+                Some(cluster)
+            }
             None => None,
         };
         Ok(Opened {
@@ -152,7 +209,7 @@ impl Dialer {
     /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
     pub(crate) async fn ask(&self, node: &NodeSpec) -> Option<NodesLine> {
         let greeted = greeting::greet(self.outside.connect(node), node, &self.options, None).await;
-        greeted.ok()?.nodes
+        greeted.ok()?.nodes.inspect(|line| self.note(line))
     }
 
     /// Returns the client's cluster if `line`, the answer of `node`, names it. Otherwise returns why the node is refused.
@@ -182,6 +239,9 @@ impl Dialer {
         let recent = if let Some(recent) = last.take().filter(is_recent) {
             recent
         } else {
+            if self.cluster().is_some() {
+                self.voters().stranded_since.get_or_insert_with(Instant::now);
+            }
             let census = self.count(Some((node, line))).await;
             if !self.follow(&census) && self.cluster().is_some() {
                 self.confirm();
@@ -233,9 +293,10 @@ impl Dialer {
             return false;
         };
         let new = choice.cluster_id.as_str();
+        let may_change = choice.is_majority || self.voters().have_changed_to(new, census);
         self.cluster.send_if_modified(|own| {
             match own.as_deref() {
-                Some(old) if old == new || !choice.is_majority => return false,
+                Some(old) if old == new || !may_change => return false,
                 Some(old) => {
                     tracing::warn!("most addresses now lead to the new cluster {new} instead of {old}");
                 }

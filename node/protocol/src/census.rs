@@ -54,7 +54,7 @@ struct Candidate<'a> {
     covered: usize,
 }
 
-fn is_same_address(a: &NodeSpec, b: &NodeSpec) -> bool {
+pub fn is_same_address(a: &NodeSpec, b: &NodeSpec) -> bool {
     a.port == b.port && a.host.eq_ignore_ascii_case(&b.host)
 }
 

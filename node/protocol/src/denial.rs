@@ -1,5 +1,8 @@
 //! Recognises the errors that deny access. Each function takes an error's text, with or without `ERR `.
 
+/// A running program ends when the nodes have denied it access for this long. A shorter denial can be part of a change of passwords.
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// Returns whether a connection was given up because of a password or a certificate. Another node may accept them.
 pub fn is_of_connection(text: &str) -> bool {
     matches!(first_word(text), Some("unauthorized" | "untrusted"))

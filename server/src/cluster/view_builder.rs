@@ -95,6 +95,8 @@ pub(super) struct ViewBuilder {
     /// The cluster view that the browsers have.
     sent: ClusterView,
     nodes: Vec<TrackedNode>,
+    /// The nodes that `cluster.yaml` lists now.
+    pub(super) listed: Vec<NodeSpec>,
     /// The names of removed nodes that the browsers still have.
     removed: Vec<String>,
     /// The names of the voters; empty before a cluster has formed.
@@ -121,6 +123,7 @@ impl ViewBuilder {
         Self {
             sent,
             nodes,
+            listed: Vec::new(),
             removed: Vec::new(),
             voters: BTreeSet::new(),
             cluster_events: Vec::new(),

@@ -43,7 +43,7 @@ impl Supervisor {
     pub(super) async fn start_among(&self, mut slots: Vec<(usize, std::sync::Arc<Slot>)>) -> StartReport {
         let members = self.inner.cluster.members();
         slots.retain(|(_, slot)| match &members {
-            Some(members) if members.has_name(&slot.spec.id) => true,
+            Some(members) if members.has_name(&slot.id) => true,
             Some(_) if !slot.state.borrow().is_running() && slot.lock.exists() => false,
             _ => slot.is_configured,
         });
@@ -59,7 +59,7 @@ impl Supervisor {
             errors: Vec::new(),
         };
         for ((_, slot), result) in slots.iter().zip(results) {
-            let node = slot.spec.id.clone();
+            let node = slot.id.clone();
             match result.unwrap_or(Err(LaunchError::Interrupted)) {
                 Ok(StartOutcome::Started) => report.started.push(node),
                 Ok(StartOutcome::AlreadyRunning) => report.already_running.push(node),
@@ -125,10 +125,10 @@ impl Supervisor {
     /// Returns the position of a node. Fails if neither the configuration nor the membership contains the node.
     pub(crate) fn index_of(&self, node: &str) -> Result<usize, ServiceError> {
         let slots = self.slots();
-        let found = slots.iter().find(|(_, slot)| slot.spec.id == node);
+        let found = slots.iter().find(|(_, slot)| slot.id == node);
         found.map(|(index, _)| *index).ok_or_else(|| {
             let configured = slots.iter().filter(|(_, slot)| slot.is_configured);
-            let known: Vec<_> = configured.map(|(_, slot)| slot.spec.id.as_str()).collect();
+            let known: Vec<_> = configured.map(|(_, slot)| slot.id.as_str()).collect();
             ServiceError::UnknownNode(format!(
                 "There is no node {node}; cluster.yaml names {}.",
                 known.join(", ")
@@ -142,12 +142,12 @@ impl Supervisor {
         if !slot.state.borrow().is_running() {
             return Err(ServiceError::WrongState(format!("{node} is not running.")));
         }
-        Ok(slot.spec.clone())
+        Ok(slot.spec())
     }
 
     async fn act_locked(&self, index: usize, action: NodeAction) -> Result<ActionDone, ServiceError> {
         let slot = &*self.slot(index);
-        let id = &slot.spec.id;
+        let id = &slot.id;
         self.adopt_by_lock(index);
         if self.hold_down(slot, action) {
             return Ok(ActionDone::Stopped);
@@ -203,10 +203,7 @@ impl Supervisor {
         match slot.process() {
             Some(process) => Ok(process),
             None if slot.state.borrow().is_running() => Err(remote(slot)),
-            None => Err(ServiceError::WrongState(format!(
-                "{} is not running.",
-                slot.spec.id
-            ))),
+            None => Err(ServiceError::WrongState(format!("{} is not running.", slot.id))),
         }
     }
 
@@ -231,7 +228,7 @@ impl Supervisor {
             return Err(LaunchError::ShuttingDown);
         }
         let launcher = &self.inner.launcher;
-        let child = launcher.spawn(&slot.spec.id);
+        let child = launcher.spawn(&slot.id);
         let started = child.and_then(|child| Process::of_child(child).map_err(LaunchError::Watch));
         let process = started.inspect_err(|error| {
             let action = GatewayAction::StartFailed {
@@ -255,14 +252,14 @@ impl Supervisor {
         match settled {
             Ok(Ok(state)) => match &*state {
                 ProcessState::Exited { how, .. } => {
-                    let last_line = launcher.last_error(&slot.spec.id);
+                    let last_line = launcher.last_error(&slot.id);
                     Err(LaunchError::Exited(last_line.unwrap_or_else(|| how.clone())))
                 }
                 _ => Ok(StartOutcome::Started),
             },
             _ => Err(LaunchError::NoAnswer {
                 pid,
-                port: slot.spec.admin_port(),
+                port: slot.spec().admin_port(),
             }),
         }
     }
@@ -270,7 +267,7 @@ impl Supervisor {
 
 /// Returns the error for a running node that the gateway cannot stop.
 fn remote(slot: &Slot) -> ServiceError {
-    let NodeSpec { id, host, .. } = &slot.spec;
+    let NodeSpec { id, host, .. } = &slot.spec();
     ServiceError::WrongState(if slot.is_local() {
         format!(
             "{id} answers on {host}, but its process on this machine is unknown: stop it where it was started."
@@ -286,7 +283,7 @@ async fn kill(slot: &Slot, process: &Process, requested: StopRequest) -> Result<
     if has_ended(slot, process, KILL_TIMEOUT).await {
         return Ok(());
     }
-    let id = &slot.spec.id;
+    let id = &slot.id;
     Err(ServiceError::Unavailable(format!(
         "{id} (process {}) was killed but has not ended yet.",
         process.pid
@@ -301,7 +298,7 @@ async fn stop(slot: &Slot, process: &Process, requested: StopRequest) -> Result<
         return Ok(());
     }
     tracing::warn!(
-        node = slot.spec.id,
+        node = slot.id,
         pid = process.pid,
         "the node did not stop in time; killing it"
     );
@@ -317,7 +314,7 @@ fn signal(
     let before = std::mem::replace(&mut slot.current.lock().requested, requested);
     process.signal(signal).map_err(|error| {
         slot.current.lock().requested = before;
-        let id = &slot.spec.id;
+        let id = &slot.id;
         ServiceError::WrongState(format!(
             "Cannot send a signal to {id} (process {}): {error}.",
             process.pid

@@ -32,15 +32,15 @@ impl Supervisor {
         loop {
             sleep(pause).await;
             pause = longest.min(pause + pause / 4);
-            let host = slot.spec.host.clone();
+            let host = slot.spec().host;
             if let Ok(true) = tokio::task::spawn_blocking(move || is_this_machine(&host)).await {
                 break;
             }
         }
         tracing::info!(
             "{} is this machine now, so this gateway controls {}",
-            slot.spec.host,
-            slot.spec.id
+            slot.spec().host,
+            slot.id
         );
         slot.local.store(true, Ordering::Relaxed);
         self.inner.cluster.refuse_start(index, None);
@@ -59,7 +59,7 @@ impl Supervisor {
         let running = slots
             .iter()
             .filter(|(_, slot)| slot.is_local() && slot.state.borrow().is_running());
-        let running: Vec<NodeSpec> = running.map(|(_, slot)| slot.spec.clone()).collect();
+        let running: Vec<NodeSpec> = running.map(|(_, slot)| slot.spec()).collect();
         if running.is_empty()
             && let Some(first) = errors.first()
         {

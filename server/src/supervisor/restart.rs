@@ -26,7 +26,7 @@ impl Supervisor {
         };
         tracing::warn!(
             "{} has failed; starting it again in {} s",
-            slot.spec.id,
+            slot.id,
             pause.as_secs()
         );
         let planned = *slot.restarts.lock();
@@ -37,7 +37,7 @@ impl Supervisor {
                 return;
             }
             if let Err(error) = supervisor.start_locked(index).await {
-                tracing::error!("{} did not start: {error}", slot.spec.id);
+                tracing::error!("{} did not start: {error}", slot.id);
                 // Without a process, no end of one plans the next attempt.
                 if *slot.restarts.lock() == planned {
                     supervisor.restart_later(index);
@@ -53,7 +53,7 @@ impl Supervisor {
             return false;
         }
         // `wiber-node@.service` skips its next start if it finds this file.
-        let marker = launcher.data_root.join(format!("{}.stopped", slot.spec.id));
+        let marker = launcher.data_root.join(format!("{}.stopped", slot.id));
         if slot.process().is_some()
             && !slot.current.lock().by_gateway
             && let Err(error) = fs::write(&marker, "")

@@ -73,7 +73,8 @@ pub(super) struct Restarts {
 /// A node and its process.
 #[derive(Debug)]
 pub(super) struct Slot {
-    pub(super) spec: NodeSpec,
+    pub(super) id: String,
+    spec: Mutex<NodeSpec>,
     /// Whether the node is configured to run on this machine. The gateway can start and signal only such nodes.
     pub(super) local: AtomicBool,
     /// False for a member that the gateway's `cluster.yaml` lacks.
@@ -93,13 +94,24 @@ impl Slot {
             local: is_this_machine(&spec.host).into(),
             is_configured,
             is_removed: AtomicBool::new(false),
-            spec,
+            id: spec.id.clone(),
+            spec: Mutex::new(spec),
             lock,
             action: tokio::sync::Mutex::default(),
             current: Mutex::default(),
             restarts: Mutex::default(),
             state: watch::channel(ProcessState::default()).0,
         }
+    }
+
+    pub(super) fn spec(&self) -> NodeSpec {
+        self.spec.lock().clone()
+    }
+
+    /// Gives the node another address. Blocks while the host name is looked up.
+    pub(super) fn move_to(&self, spec: NodeSpec) {
+        self.local.store(is_this_machine(&spec.host), Ordering::Relaxed);
+        *self.spec.lock() = spec;
     }
 
     pub(super) fn is_local(&self) -> bool {
@@ -109,9 +121,9 @@ impl Slot {
     /// Returns why the gateway cannot start the node. `None` if it can.
     pub(super) fn start_refusal(&self) -> Option<LaunchError> {
         if !self.is_local() {
-            return Some(LaunchError::OtherMachine(self.spec.clone()));
+            return Some(LaunchError::OtherMachine(self.spec()));
         }
-        (!self.is_configured).then(|| LaunchError::NotConfigured(self.spec.id.clone()))
+        (!self.is_configured).then(|| LaunchError::NotConfigured(self.id.clone()))
     }
 
     pub(super) fn process(&self) -> Option<Process> {

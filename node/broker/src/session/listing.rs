@@ -88,7 +88,16 @@ impl Session {
 
     /// Returns the cluster's id and its members, which every user may know.
     pub fn nodes(&self) -> Result<NodesLine, Unavailable> {
-        self.broker.serving()?.nodes().ok_or(Unavailable::NotLoaded)
+        match self.broker.serving() {
+            Err(Unavailable::OutOfService(reason)) => {
+                let replica = self.broker.replica.get();
+                let removed =
+                    replica.filter(|replica| replica.out_of_service.borrow().not_a_member.is_some());
+                let referral = removed.and_then(|replica| Some(replica.nodes()?.referral()));
+                Err(Unavailable::OutOfService(reason + &referral.unwrap_or_default()))
+            }
+            serving => serving?.nodes().ok_or(Unavailable::NotLoaded),
+        }
     }
 
     /// Returns the client address of the leader, if that is another node. Like the list of nodes, it needs no right.

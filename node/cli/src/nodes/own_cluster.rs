@@ -136,7 +136,7 @@ async fn ask(node: &NodeSpec) -> Option<NodesLine> {
     }
 }
 
-async fn ask_client_port(node: &NodeSpec) -> Option<NodesLine> {
+pub(crate) async fn ask_client_port(node: &NodeSpec) -> Option<NodesLine> {
     let connector = login::connector();
     let stream = connector.open_and_log_in(&node.host, node.port).await.ok()?;
     let (incoming, mut outgoing) = stream.into_split();

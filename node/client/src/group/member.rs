@@ -96,7 +96,7 @@ impl MemberTask {
     pub(super) async fn run(mut self) {
         let mut backoff = self.client.backoff();
         let mut node = self.client.preferred();
-        let mut reasons = Reasons::default();
+        let (mut reasons, mut denied_since) = (Reasons::default(), None);
         loop {
             if self.options.limit == Some(0) || self.drain.is_cancelled() {
                 // The member wants no further records, so it does not join again.
@@ -109,6 +109,7 @@ impl MemberTask {
             self.unanswered.clear();
             if joined {
                 backoff.reset();
+                denied_since = None;
                 // The extensions must not wait for this node, too.
                 if self.client.preferred() == node {
                     self.client.prefer(self.client.after(node));
@@ -125,7 +126,12 @@ impl MemberTask {
                 }
                 Disconnect::Dropped => return,
             };
-            // A node that is down may accept the login again. So a former member ends only if every node denies it.
+            if self.is_shut_out(&reason, &mut denied_since) {
+                let reason = self.client.named(node, &reason.to_string());
+                let _ = self.emit(MemberEvent::Ended { reason }).await;
+                return;
+            }
+            // A node that is down may accept the login again. So a former member ends at once only if every node denies it.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
@@ -142,6 +148,17 @@ impl MemberTask {
             node = leader.unwrap_or_else(|| self.client.after(node));
             let factor = self.meter.as_ref().map_or(1, |meter| meter.backoff_factor());
             self.wait(backoff.next() * factor).await;
+        }
+    }
+
+    /// Returns whether the nodes that answer have long denied this client, or have long been in another cluster.
+    fn is_shut_out(&self, reason: &ConnectionError, denied_since: &mut Option<Instant>) -> bool {
+        match reason {
+            ConnectionError::Denied(_) => {
+                denied_since.get_or_insert_with(Instant::now).elapsed() >= denial::PATIENCE
+            }
+            ConnectionError::Refused(text) => !text.starts_with("ERR ") && self.client.dialer.is_stranded(),
+            _ => false,
         }
     }
 

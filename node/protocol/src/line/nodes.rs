@@ -14,7 +14,24 @@ pub struct NodesLine {
     pub nodes: Vec<NodeSpec>,
 }
 
+/// What stands between the reason of a removed node and the members.
+const REFERRAL: &str = "; last known members: ";
+
 impl NodesLine {
+    /// Returns what a removed node appends to its refusal of `NODES`, so that its clients find the other members.
+    pub fn referral(&self) -> String {
+        let addresses = self
+            .nodes
+            .iter()
+            .map(|node| address::host_and_port(&node.host, node.port));
+        [REFERRAL, &addresses.collect::<Vec<_>>().join(",")].concat()
+    }
+
+    /// Returns the addresses of a [referral](Self::referral) at the end of `refusal`.
+    pub fn referred(refusal: &str) -> Option<Vec<NodeSpec>> {
+        address::parse_list(refusal.split_once(REFERRAL)?.1).ok()
+    }
+
     /// Returns the same facts from the fields of a node's status. `None` if the node is in no cluster.
     pub fn of_status(cluster_id: Option<ClusterId>, members: &[MemberStatus]) -> Option<Self> {
         let spec = |member: &MemberStatus| NodeSpec {

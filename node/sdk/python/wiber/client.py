@@ -9,12 +9,13 @@ import ssl
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from . import threads, tracing
+from .access import Access
 from .cluster import Cluster
 from .errors import Seconds, seconds
+from .login import Secret
 from .login import Secret
 from .message import Message, Options, Record, escaped, line, one_topic, required, word
 from .store import store
@@ -48,18 +49,6 @@ def _addresses(given: str | Sequence[str]) -> list[str]:
     return list(dict.fromkeys(map(_address, texts)))
 
 
-def _login(user: str, password: str | None) -> Secret:
-    if not password and (file := os.environ.get("WIBER_PASSWORD_FILE")):
-        # The error of a strict decoder would contain the password.
-        password = Path(file).read_text("utf-8-sig", "replace")
-    elif not password:
-        password = os.environ.get("WIBER_PASSWORD", "")
-    password = password.strip()
-    if not password or "\n" in password or ":" in user:
-        raise ValueError(f"the user {user.partition(':')[0]} needs a password of one line, apart from its name")
-    return Secret(f"AUTH {word(user, 'a user')} {password}\n".encode(errors="replace"))
-
-
 def _address(text: str) -> str:
     found = re.fullmatch(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?", text.strip())
     if not found or not 0 < int(found[2] or 9101) < 65_536:
@@ -89,23 +78,19 @@ class Client:
     ) -> None:
         variable = os.environ.get
         self._addresses = _addresses(addresses or variable("WIBER_ADDR") or _DEFAULT_ADDRESSES)
-        tls = tls or variable("WIBER_TLS_CA") or None
-        if tls is not None and not isinstance(tls, ssl.SSLContext):
-            tls = ssl.create_default_context(cadata=None if tls is True else Path(tls).read_text("utf-8-sig"))
-        self._tls, self._login, self._timeout = tls, b"", seconds(timeout)
-        if user := user or variable("WIBER_USER"):
-            self._login = _login(str(user), password)
+        self._access = Access(tls or variable("WIBER_TLS_CA"), str(user or variable("WIBER_USER", "")), password)
+        self._timeout = seconds(timeout)
         self._clusters: dict[object, Cluster] = {}
 
     @property
     def _identity(self) -> object:
         """It is equal for the clients of one user at the same addresses."""
-        return frozenset(self._addresses), self._login
+        return frozenset(self._addresses), self._access.user
 
     @property
     def _cluster(self) -> Cluster:
         if (key := (threads.this_process(), stand_in)) not in self._clusters:
-            make = stand_in or functools.partial(Cluster, self._addresses, self._tls, self._login)
+            make = stand_in or functools.partial(Cluster, self._addresses, self._access)
             self._clusters.setdefault(key, make(self._timeout))
         return self._clusters[key]
 

@@ -1,7 +1,8 @@
 """Reaches the nodes of one cluster, and of no other, and repeats a command until a node has decided it.
 
 A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
-new cluster. So the addresses vote, and only a majority makes the client change its cluster.
+new cluster. So the addresses vote, and only a majority of them, or of the last known members, makes the client change
+its cluster.
 
 A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
 no answer is lost, and the next change first makes the cluster refuse everything from there.
@@ -12,12 +13,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 
 from . import threads
+from .access import Access
 from .connection import Answer, Connection, NodeFailed
 from .declarations import Declarations
 from .errors import Denied, OutcomeUnknown, Refused, Unavailable
@@ -27,6 +28,10 @@ from .waits import Waits
 T = TypeVar("T")
 log = logging.getLogger("wiber")
 _REFRESH_SECONDS = 5
+#: A worker ends when it has been denied for so long. A shorter denial can be part of a change of passwords.
+DENIED_SECONDS = 30
+#: It also ends when only another cluster has answered for so long. Until then, a restored cluster may be starting.
+_STRANDED_SECONDS = 300
 _READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ", b"DELAYED ", b"SCHEDULES")
 #: A producer that sends jobs by `PUBLISH` checks so often that its queue still exists.
 _TRUST_SECONDS = 0.1
@@ -43,28 +48,41 @@ def needs_upgrade(what: str) -> Refused:
     return Refused(f"needs_upgrade: {what} needs log format 5; upgrade all nodes, and run `wiber switch-format`")
 
 
+def _referred(error: Exception) -> list[str]:
+    """Returns the addresses that a removed node names in its refusal."""
+    return str(error).partition("; last known members: ")[2].partition(";")[0].replace(",", " ").split()
+
+
 class Cluster:
     #: In a test without a cluster, it takes each message that would be stored.
     capture: Callable[[Message], None] | None = None
 
-    def __init__(self, given: list[str], tls: ssl.SSLContext | None, login: bytes, timeout: float) -> None:
+    def __init__(self, given: list[str], access: Access, timeout: float) -> None:
         self.id = ""
         self.timeout = timeout
         self.subscriptions: set[asyncio.Task[None]] = set()
         self.declarations, self.waits = Declarations(self), Waits(self)
         #: Whether the cluster was before log format 5 when it was last asked.
         self.is_older = False
-        self._given, self._tls, self._login = given, tls, login
+        self._given, self._access = given, access
         #: The given addresses, and those of further members that have answered. `_next` is the one in use.
         self._addresses = list(given)
         self._next = random.choice(given)
         self._avoided = ""
         self._has_majority = False
+        self._members: list[str] = []
+        #: The first and the last time at which only another cluster has answered, since this one last did.
+        self._stranded: tuple[float, float] | None = None
         self._connections: set[Connection] = set()
         self._link: asyncio.Task[Connection] | None = None
         self._census: asyncio.Task[None] | None = None
         #: The names of the lost connections. No change is sent before they are revoked, so there are few.
         self._lost: set[str] = set()
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether the client has long reached only another cluster, to which it may not change."""
+        return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
     async def has_records(self, asks_again: bool = False) -> bool:
         """Returns whether the cluster keeps the records of jobs. Unless it `asks_again`, a no can be some seconds old."""
@@ -201,12 +219,14 @@ class Cluster:
             await self._count_votes()
         address = self._next
         try:
-            connection = await Connection.open(address, self._tls, self._login)
+            connection = await self._access.open(address)
             try:
                 if connection.cluster != self.id:
                     await self._count_votes()
                 if connection.cluster != self.id:
+                    self._stranded = self._stranded[0] if self._stranded else threads.now(), threads.now()
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
+                self._members, self._stranded = connection.members, None
                 if not (leader := await self._leader_beside(connection) if seeks_leader else None):
                     await connection.take_name()
                     if asks_format:
@@ -215,6 +235,7 @@ class Cluster:
                 connection.close()
                 raise
         except NodeFailed as failure:
+            await self._learn(_referred(failure))
             self.avoid(address)
             raise NodeFailed(str(failure)) from None
         except Refused as error:
@@ -226,6 +247,9 @@ class Cluster:
             connection.close()
             self._next = leader
             return await self.open(asks_format, seeks_leader=False)
+        if not asks_format:
+            # A client that only subscribes has no shared connection that follows the members.
+            threads.spawn(self._learn(connection.members))
         self._connections.add(connection)
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
         return connection
@@ -267,10 +291,8 @@ class Cluster:
         try:
             while not link.is_retired:
                 self._addresses = [known for known in self._addresses if known in self._given + link.members]
-                for address in set(link.members).difference(self._addresses):
-                    vote = await self._vote(address)
-                    if isinstance(vote, Connection) and vote.cluster == self.id and address not in self._addresses:
-                        self._addresses.append(address)
+                self._members = link.members
+                await self._learn(link.members)
                 await asyncio.wait([link.closed], timeout=_REFRESH_SECONDS)
                 await link.ask_members()
                 try:
@@ -283,10 +305,19 @@ class Cluster:
         except (NodeFailed, Refused) as error:
             log.debug("the connection has ended: %s", error)
             link.close(str(error))
+            await self._learn(_referred(error))
+
+    async def _learn(self, addresses: list[str]) -> None:
+        """Adds those of `addresses` that lead to this cluster."""
+        unknown = set(addresses).difference(self._addresses)
+        for asked in asyncio.as_completed([threads.spawn(self._vote(address)) for address in unknown]):
+            vote = await asked
+            if isinstance(vote, Connection) and vote.cluster == self.id and vote.address not in self._addresses:
+                self._addresses.append(vote.address)
 
     async def _vote(self, address: str) -> Connection | NodeFailed | Refused:
         try:
-            connection = await Connection.open(address, self._tls, self._login)
+            connection = await self._access.open(address)
         except (NodeFailed, Refused) as error:
             return error
         connection.close()
@@ -312,6 +343,10 @@ class Cluster:
             denials = [error for error in errors if isinstance(error, Denied)]
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
+            # The addresses of former members stay silent for ever, and must not outvote a restored cluster.
+            moved = [vote for vote in votes if vote.address in self._members]
+            if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
+                self._change_to(moved[0])
             return
         if len({vote.cluster for vote in votes}) > 1:
             raise NodeFailed("the addresses lead to two clusters, and neither has a majority; correct them")

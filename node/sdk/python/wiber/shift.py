@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 from . import threads
 from .attempt import Caller, Ended
 from .batch import Limits
-from .cluster import log
+from .cluster import DENIED_SECONDS, log
 from .connection import PATIENT_TICKS, Connection, NodeFailed
 from .contact import Contact
-from .errors import Refused, WiberError
+from .errors import Denied, Refused, WiberError
+from .exclusion import excludes_others
 from .failure import report_crashes
 from .job import Job
 from .lease import Lease
@@ -32,7 +33,7 @@ _WATCH_SECONDS = 0.05
 _CRASH_SECONDS = 2
 #: After the grace time, a stop waits so long for the handlers to end and for the cluster to take their jobs.
 _LEAVE_SECONDS = 5
-#: Each handler that cannot be stopped and keeps its key takes a connection. With more, the worker ends.
+#: Each handler that cannot be stopped and keeps its job takes a connection. With more, the worker ends.
 _MAX_STUCK = 256
 
 
@@ -128,11 +129,12 @@ class Shift:
             log.debug("cannot read the settings of %s: %s", self.name, error)
             return {}
 
-    async def keep_key(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped, if its answer would let the next job of its key run beside it."""
-        if lease.job.key is None or (await self._settings()).get("order") == "none":
+    async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
+        """Waits for a handler that cannot be stopped, if the next job of its key or unique name would run beside it."""
+        if not await excludes_others(self.cluster, lease.job):
             return
-        log.error("%s cannot be stopped, and keeps its key while it runs; --processes would kill it", lease.job._title)
+        text = "%s cannot be stopped, and keeps its key or unique name while it runs; --processes would kill it"
+        log.error(text, lease.job._title)
         self._stuck.add(lease)
         # A new membership does not count this job, so the next one gets its place.
         self._must_rejoin = True
@@ -157,6 +159,7 @@ class Shift:
 
     async def _stay_joined(self) -> None:
         cluster, problem = self.cluster, ""
+        denied_since: float | None = None
         if cluster.capture:
             # A test may run the lifespan of an application, which starts its worker.
             await self.stopping.wait()
@@ -169,8 +172,15 @@ class Shift:
                     await self._schedule()
                 await self._learn_limit()
                 await cluster.retry(functools.partial(self._be_member, cluster.id))
-                problem = ""
+                problem, denied_since = "", None
             except WiberError as error:
+                denied_since = (denied_since or threads.now()) if isinstance(error, Denied) else None
+                if cluster.is_stranded or (denied_since and threads.now() - denied_since >= DENIED_SECONDS):
+                    log.error(
+                        "the worker of %s ends, because it cannot get back into its cluster: %s", self.name, error
+                    )
+                    self.stop(self.worker.grace)
+                    raise
                 if isinstance(error, Refused) and error.code == "no_group":
                     cluster.declarations.forget_queue(self.worker.queue._declaration)
                 elif isinstance(error, Refused) and not self.has_joined:

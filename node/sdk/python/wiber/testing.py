@@ -20,6 +20,7 @@ from unittest import mock
 
 from . import client as clients
 from . import cluster as clusters
+from .access import Access
 from .client import VARIABLES, Client, default_client
 from .errors import JobCancelled, JobLost, Reject, WiberError
 from .job import CURRENT, Job
@@ -55,7 +56,7 @@ def temporary_cluster(*, exclusive: bool = False) -> Iterator[Cluster]:
             printed = dict(text.strip().split("=", 1) for _, text in zip(range(3), up.stdout or (), strict=False))
             if "WIBER_URL" not in printed:
                 raise WiberError("`wiber up --temporary` has failed; the cause is on stderr")
-            only = functools.partial(clusters.Cluster, printed["WIBER_ADDR"].split(","), None, b"")
+            only = functools.partial(clusters.Cluster, printed["WIBER_ADDR"].split(","), Access())
             with (
                 mock.patch.dict(os.environ, {**dict.fromkeys(VARIABLES, ""), **printed}),
                 mock.patch.object(clients, "stand_in", only if exclusive else None),
@@ -97,7 +98,7 @@ class Captured(list[Enqueued]):
 
 class _NoCluster(clusters.Cluster):
     def __init__(self, captured: Captured, timeout: float) -> None:
-        super().__init__([""], None, b"", timeout)
+        super().__init__([""], Access(), timeout)
         self.captured, self.capture = captured, captured._add
 
     async def retry(self, attempt: object) -> NoReturn:
@@ -163,6 +164,7 @@ class MadeJob(Job):
             case Find("step", name) if name in self.steps:
                 return document_of(dump_by_class(f"the step {name}", self.steps[name]))
             case Find("wait", name) if name in self.signals:
+                self._passing().warn_of_caught(name)
                 state = "timed_out" if self.signals[name] is None else "done"
                 return {"state": state, **document_of(dump_by_class(f"the signal {name}", self.signals[name]))}
             case Find("join", name) if name in self._complete:

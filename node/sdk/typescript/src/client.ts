@@ -1,6 +1,6 @@
 /** The client: topics, keys and batches. */
 
-import { fs, types } from "./builtins.js";
+import { Access } from "./access.js";
 import { refuseWhileCapturing } from "./capture.js";
 import { Cluster } from "./cluster.js";
 import { shared } from "./copies.js";
@@ -43,11 +43,6 @@ function addressOf(text: string): string {
   throw new RangeError(`an address is host:port, such as 127.0.0.1:9101, not "${text}"`);
 }
 
-function tlsOptions(tls: true | string | object): object {
-  if (typeof tls === "string") return tlsOptions(fs.readFileSync(tls));
-  return types.isUint8Array(tls) ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
-}
-
 /** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
 export class Client {
   readonly #own: Cluster;
@@ -61,14 +56,7 @@ export class Client {
     // The text is not quoted, because it may contain a password.
     if (/[@?=]/.test(texts.join()))
       throw new RangeError("an address is host:port, without a login; pass `user` and `password` for that");
-    const file = env.WIBER_PASSWORD_FILE;
-    const secret = user && (password || (file ? fs.readFileSync(file, "utf8") : env.WIBER_PASSWORD))?.trim();
-    if (user && (!secret || secret.includes("\n") || /:/.test(user)))
-      throw new RangeError(`the user ${`${user}`.split(":")[0]} needs a password of one line, apart from its name`);
-    const access = {
-      tls: tls ? tlsOptions(tls) : undefined,
-      login: secret ? line(["AUTH", word(user, "a user"), secret]) : "",
-    };
+    const access = new Access(tls, user || "", password);
     this.#own = new Cluster([...new Set(texts.map(addressOf))], access, milliseconds(timeoutMs));
   }
 
@@ -142,7 +130,7 @@ export class Client {
 }
 
 /** The copies of one version share their connections, so that a reload opens none. */
-const defaults = shared("clients.0.3.0", new Map<string, Client>());
+const defaults = shared("clients.0.4.0", new Map<string, Client>());
 
 /** Returns the client for the current environment variables. A queue without a client uses it. */
 export function defaultClient(): Client {

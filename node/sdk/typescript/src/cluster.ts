@@ -2,15 +2,17 @@
  * Reaches the nodes of one cluster, and of no other, and repeats a command until a node has decided it.
  *
  * A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
- * new cluster. So the addresses vote, and only a majority makes the client change its cluster.
+ * new cluster. So the addresses vote, and only a majority of them, or of the last known members, makes the client change
+ * its cluster.
  *
  * A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
  * no answer is lost, and the next change first makes the cluster refuse everything from there.
  */
 
+import type { Access } from "./access.js";
 import { performance } from "./builtins.js";
 import { refuseWhileCapturing } from "./capture.js";
-import { type Access, type Answer, Connection, NodeFailed } from "./connection.js";
+import { type Answer, Connection, NodeFailed } from "./connection.js";
 import { Declarations } from "./declarations.js";
 import { codeOf, Denied, OutcomeUnknown, Refused, Unavailable } from "./errors.js";
 import { log } from "./log.js";
@@ -18,6 +20,10 @@ import type { Commands } from "./message.js";
 import { Latch } from "./time.js";
 
 const REFRESH_MS = 5_000;
+/** A worker ends when it has been denied for so long. A shorter denial can be part of a change of passwords. */
+export const DENIED_MS = 30_000;
+/** It also ends when only another cluster has answered for so long. Until then, a restored cluster may be starting. */
+const STRANDED_MS = 300_000;
 /** A producer that sends jobs by `PUBLISH` checks so often that its queue still exists. */
 const TRUST_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
@@ -29,6 +35,11 @@ export const NO_OLDER_FORM = () => undefined;
 
 export function needsUpgrade(what: string): Refused {
   return new Refused(`needs_upgrade: ${what} needs log format 5; upgrade all nodes, and run \`wiber switch-format\``);
+}
+
+/** Returns the addresses that a removed node names in its refusal. */
+function referred(error: unknown): string[] {
+  return /; last known members: ([^\s;]+)/.exec(String(error))?.[1]?.split(",") ?? [];
 }
 
 /** The failed attempts of one request. */
@@ -72,11 +83,13 @@ export class Cluster {
   /** The address that has failed last. Other nodes may still take it for the leader. */
   #avoided = "";
   #hasMajority = false;
+  #members: string[] = [];
+  /** The first and the last time at which only another cluster has answered, since this one last did. */
+  #strandedMs: [number, number] | undefined;
   readonly #connections = new Set<Connection>();
   #link: Connection | undefined;
   #opening: Promise<Connection> | undefined;
   #census: Promise<void> | undefined;
-  /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
   readonly #access: Access;
   /** The names of the lost connections. No change is sent before they are revoked, so there are few. */
   readonly #lost = new Set<string>();
@@ -87,7 +100,7 @@ export class Cluster {
     private readonly timeoutMs: number,
   ) {
     this.#access = access;
-    this.identity = [access.login.split(" ")[1], ...given.toSorted()].join(" ");
+    this.identity = [access.user, ...given.toSorted()].join(" ");
     this.#addresses = [...given];
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }
@@ -95,6 +108,11 @@ export class Cluster {
   /** Whether the cluster was before log format 5 when it was last asked. */
   get isOlder(): boolean {
     return this.#link?.hasRecords === false;
+  }
+
+  /** Whether the client has long reached only another cluster, to which it may not change. */
+  get isStranded(): boolean {
+    return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
   }
 
   /** Returns a view whose requests give up when `until` is set, so that they keep no stopped worker's process. */
@@ -238,15 +256,19 @@ export class Cluster {
     let leader: string | null | undefined;
     let connection: Connection | undefined;
     try {
-      connection = await Connection.open(address, this.#access);
+      connection = await this.#access.open(address);
       if (connection.cluster !== this.id) await this.#countVotes();
-      if (connection.cluster !== this.id)
+      if (connection.cluster !== this.id) {
+        this.#strandedMs = [this.#strandedMs?.[0] ?? performance.now(), performance.now()];
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
+      }
+      [this.#members, this.#strandedMs] = [connection.members, undefined];
       await connection.takeName();
       if (asksFormat) await connection.askFormat();
       if (prefersLeader) leader = (await connection.askIfKnown("LEADER\n"))?.document();
     } catch (error) {
       connection?.close();
+      await this.#learn(referred(error));
       this.avoid(address);
       // This throws `Denied` if no node accepts this client.
       if (error instanceof Refused) await this.#countVotes();
@@ -261,6 +283,8 @@ export class Cluster {
         return this.#openAt(address, asksFormat, false);
       });
     }
+    // A client that only subscribes has no shared connection that follows the members.
+    if (!asksFormat) void this.#learn(connection.members);
     this.#connections.add(connection);
     connection.closed.listen(() => this.#connections.delete(connection));
     return connection;
@@ -302,11 +326,8 @@ export class Cluster {
     try {
       while (!link.isRetired) {
         this.#addresses = this.#addresses.filter((known) => [...this.given, ...link.members].includes(known));
-        for (const address of link.members.filter((member) => !this.#addresses.includes(member))) {
-          const vote = await this.#vote(address);
-          if (vote instanceof Connection && vote.cluster === this.id)
-            this.#addresses = [...new Set([...this.#addresses, address])];
-        }
+        this.#members = link.members;
+        await this.#learn(link.members);
         await link.closed.wait(REFRESH_MS, false);
         await link.askMembers();
         if (!link.hasRecords)
@@ -315,11 +336,22 @@ export class Cluster {
       }
     } catch (error) {
       link.close((error as Error).message);
+      await this.#learn(referred(error));
     }
   }
 
+  /** Adds those of `addresses` that lead to this cluster. */
+  async #learn(addresses: string[]): Promise<void> {
+    const learn = async (address: string) => {
+      const vote = await this.#vote(address);
+      if (vote instanceof Connection && vote.cluster === this.id)
+        this.#addresses = [...new Set([...this.#addresses, address])];
+    };
+    await Promise.all(addresses.filter((address) => !this.#addresses.includes(address)).map(learn));
+  }
+
   async #vote(address: string): Promise<Connection | Error> {
-    const vote = await Connection.open(address, this.#access).catch((error: Error) => error);
+    const vote = await this.#access.open(address).catch((error: Error) => error);
     if (vote instanceof Connection) vote.close();
     return vote;
   }
@@ -355,8 +387,14 @@ export class Cluster {
             .join("; "),
         )
       );
-    if (this.id) return;
-    if (votes.some((vote) => vote.cluster !== first.cluster)) {
+    const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
+    if (this.id) {
+      // The addresses of former members stay silent for ever, and must not outvote a restored cluster.
+      const moved = votes.filter((vote) => this.#members.includes(vote.address));
+      if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
+      return;
+    }
+    if (!isUnanimous) {
       throw new NodeFailed("the addresses lead to two clusters, and neither has a majority; correct them");
     }
     const own = first.members.filter((member) => voters.includes(member));

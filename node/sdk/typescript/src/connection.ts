@@ -92,13 +92,13 @@ interface Waiting {
   next: Waiting | undefined;
 }
 
-export interface Access {
+export interface Credentials {
   tls: ConnectionOptions | undefined;
   login: string;
 }
 
 /** Returns a socket, which may still be connecting, and the login to send on it. */
-async function connect(address: string, access: Access): Promise<[Socket, string]> {
+async function connect(address: string, access: Credentials): Promise<[Socket, string]> {
   const at = address.lastIndexOf(":");
   const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
   const servername = net.isIP(host) ? undefined : host;
@@ -145,7 +145,7 @@ export class Connection {
   }
 
   /** Connects, logs in, and asks the node for its cluster. */
-  static async open(address: string, access: Access): Promise<Connection> {
+  static async open(address: string, access: Credentials): Promise<Connection> {
     const [socket, login] = await connect(address, access);
     const connection = new Connection(address, socket);
     try {

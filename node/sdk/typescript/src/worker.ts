@@ -1,11 +1,12 @@
 /** Workers: they join a queue, and stay in it through failures. */
 
 import { LARGEST_MESSAGE_BYTES } from "./batch.js";
-import { clearTimeout, os, setTimeout } from "./builtins.js";
+import { clearTimeout, os, performance, setTimeout } from "./builtins.js";
+import { DENIED_MS } from "./cluster.js";
 import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
 import { Contact } from "./contact.js";
 import { learnLimit, reportCrashes } from "./deaths.js";
-import { codeOf, milliseconds, Refused } from "./errors.js";
+import { codeOf, Denied, milliseconds, Refused, WiberError } from "./errors.js";
 import type { Job } from "./job.js";
 import { Lease, type Shift } from "./lease.js";
 import { escaped, GROUP, label, line, option, refuseOthers, required } from "./line.js";
@@ -55,6 +56,8 @@ const WATCH_MS = 50;
 const LAST_MS = 1_000;
 /** Then its answer is repeated for so long, which covers an election. */
 const ANSWER_MS = 3_000;
+/** Each handler that cannot be stopped and keeps its job takes a connection. With more, the worker ends. */
+const MAX_STUCK = 256;
 
 /** Like `Connection.ask`, but a silent node keeps its connection. */
 async function unlessSilent(connection: Connection, commands: string, count = 1): Promise<void> {
@@ -94,6 +97,9 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #done = new Latch();
   #member: Connection | undefined;
   #hasJoined = false;
+  #mustRejoin = false;
+  /** Gives up each handler that cannot be stopped. */
+  readonly #stuck = new Set<() => void>();
   /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
   #scheduledIn = "";
   #watch: NodeJS.Timeout | undefined;
@@ -137,6 +143,7 @@ export class Worker<Data = unknown, Result = unknown> {
       maxMessageBytes: LARGEST_MESSAGE_BYTES,
       // After a lost connection, the new node does not count the jobs that still run.
       places: new Places(concurrency),
+      replace: (ended, giveUp) => this.#replace(ended, giveUp),
       stopping: new Latch(),
       abandoning: new Latch(),
       givingUp: new Latch(),
@@ -178,6 +185,15 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#done.listen(after(LAST_MS + ANSWER_MS, () => this.#shift.givingUp.set()));
   }
 
+  #replace(ended: Latch, giveUp: () => void): void {
+    this.#stuck.add(giveUp);
+    ended.listen(() => this.#stuck.delete(giveUp));
+    this.#shift.places.leave();
+    // A new membership does not count this job.
+    this.#mustRejoin = true;
+    if (this.#stuck.size > MAX_STUCK) void this.stop();
+  }
+
   #warnOfRivals(): void {
     for (const { queueName, cluster, functions } of running) {
       if (queueName !== this.queueName || cluster !== this.cluster) continue;
@@ -193,9 +209,12 @@ export class Worker<Data = unknown, Result = unknown> {
   async #run(): Promise<void> {
     try {
       await this.#stayJoined();
+      if (this.#stuck.size > MAX_STUCK)
+        throw new WiberError(`the worker of ${this.queueName} stops: over ${MAX_STUCK} handlers ignore job.signal`);
     } finally {
       this.#idle = new Latch();
-      if (this.#busy > 0) await this.#idle.wait();
+      while (this.#busy > 0 && !(await this.#idle.wait(PING_MS)))
+        if (this.#leases.size <= this.#stuck.size) for (const giveUp of this.#stuck) giveUp();
       clearTimeout(this.#watch);
       this.#done.set();
       unregister(this);
@@ -219,11 +238,19 @@ export class Worker<Data = unknown, Result = unknown> {
       if (this.#schedules.size > 0) await this.#schedule();
       await cluster.retry(this.#beMember.bind(this, cluster.id), stopping);
     };
+    let deniedSinceMs: number | undefined;
     for (let problem = ""; !stopping.isSet; ) {
       try {
         await stopping.race(attempt());
-        problem = "";
+        [problem, deniedSinceMs] = ["", undefined];
       } catch (error) {
+        const nowMs = performance.now();
+        deniedSinceMs = error instanceof Denied ? (deniedSinceMs ?? nowMs) : undefined;
+        if (cluster.isStranded || nowMs - (deniedSinceMs ?? nowMs) >= DENIED_MS) {
+          log.error(`the worker of ${queue.name} ends, because it cannot get back into its cluster: ${error}`);
+          void this.stop();
+          throw error;
+        }
         if (codeOf(error) === "no_group") cluster.declarations.forgetQueue(queue.declaration);
         else if (error instanceof Refused && !this.#hasJoined) throw error;
         if (problem !== String(error)) log.warn(`the worker of ${queue.name} waits: ${error}`);
@@ -281,6 +308,7 @@ export class Worker<Data = unknown, Result = unknown> {
     left.listen(() => this.#keep(this.#leave(connection, lastReceipt)));
     left.listen(stopping.listen(() => left.set()));
     let isMember = false;
+    this.#mustRejoin = false;
     try {
       await cluster.revokeLost(connection);
       await this.#introduce(connection);
@@ -293,7 +321,7 @@ export class Worker<Data = unknown, Result = unknown> {
       isMember = this.#hasJoined = true;
       this.#member = connection;
       log.info(`the worker of ${name} has joined at ${connection.address}`);
-      for (let pings = 1; !stopping.isSet; pings++) {
+      for (let pings = 1; !(stopping.isSet || this.#mustRejoin); pings++) {
         await connection.closed.wait(PING_MS);
         contact.hasStalled();
         if (pings % PINGS_PER_LIMIT === 0)

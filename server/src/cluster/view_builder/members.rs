@@ -29,6 +29,16 @@ impl ViewBuilder {
         self.nodes.len() - 1
     }
 
+    pub(crate) fn move_node(&mut self, node: usize, spec: &NodeSpec) {
+        let tracked = &mut self.nodes[node];
+        (tracked.view.host, tracked.view.port) = (spec.host.clone(), spec.port);
+        tracked.throttle.raise(Urgency::Immediate);
+    }
+
+    pub(crate) fn is_live(&self, node: usize) -> bool {
+        self.nodes[node].view.live
+    }
+
     /// Removes a node from the page.
     pub(crate) fn remove_node(&mut self, node: usize) {
         let tracked = &mut self.nodes[node];
@@ -109,6 +119,15 @@ impl ViewBuilder {
                 .any(|node| node.is_configured && node.view.id == id)
         };
         let mut discovered: Vec<NodeSpec> = Vec::new();
+        // Without a running member, only the file can say where the cluster is now.
+        if !self.shown().any(|node| node.view.takes_part()) {
+            discovered.extend(
+                self.listed
+                    .iter()
+                    .filter(|node| !is_configured(&node.id))
+                    .cloned(),
+            );
+        }
         // During a rejoin, two members have the same name. The voter comes first.
         let mut listed: Vec<_> = members.iter().flat_map(|members| &members.0).collect();
         listed.sort_by_key(|member| !member.voter);

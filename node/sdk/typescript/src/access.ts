@@ -1,0 +1,67 @@
+/** The CA and the login of a client. Both follow their files, so that a rotation needs no restart. */
+
+import { fs, types } from "./builtins.js";
+import { Connection, type Credentials } from "./connection.js";
+import { Denied } from "./errors.js";
+import { line, word } from "./line.js";
+import { log } from "./log.js";
+
+function tlsOptions(tls: true | string | object): object {
+  if (typeof tls === "string") return tlsOptions(fs.readFileSync(tls));
+  return types.isUint8Array(tls) ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
+}
+
+function loginOf(user: string, password = ""): string {
+  const secret = password.trim();
+  if (!secret || secret.includes("\n") || /:/.test(user))
+    throw new RangeError(`the user ${`${user}`.split(":")[0]} needs a password of one line, apart from its name`);
+  return line(["AUTH", word(user, "a user"), secret]);
+}
+
+function readAgain(file: string | undefined, use: (text: string) => void): void {
+  try {
+    // A pipe can be read only once. A file is empty while it is written, and no CA would mean those of the system.
+    const text = file && fs.statSync(file, { throwIfNoEntry: false })?.isFile() && fs.readFileSync(file, "utf8").trim();
+    if (text) use(text);
+  } catch (error) {
+    log.warnOnce(`${file} cannot be used, so its earlier content stays: ${error}`);
+  }
+}
+
+export class Access {
+  /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
+  readonly #credentials: Credentials;
+  readonly #caFile: string | undefined;
+  readonly #passwordFile: string | undefined;
+
+  constructor(
+    tls: boolean | string | object | undefined,
+    readonly user: string,
+    password: string | undefined,
+  ) {
+    const file = user && !password ? process.env.WIBER_PASSWORD_FILE : undefined;
+    const secret = password || (file ? fs.readFileSync(file, "utf8") : process.env.WIBER_PASSWORD);
+    this.#credentials = { login: user && loginOf(user, secret), tls: tls ? tlsOptions(tls) : undefined };
+    this.#caFile = typeof tls === "string" ? tls : undefined;
+    this.#passwordFile = file;
+  }
+
+  /** Connects with the present CA. A password stays in use until a node refuses it. */
+  async open(address: string): Promise<Connection> {
+    const credentials = this.#credentials;
+    const { login } = credentials;
+    readAgain(this.#caFile, (ca) => {
+      credentials.tls = { ca };
+    });
+    try {
+      return await Connection.open(address, credentials);
+    } catch (error) {
+      if (!(error instanceof Denied)) throw error;
+      readAgain(this.#passwordFile, (password) => {
+        credentials.login = loginOf(this.user, password);
+      });
+      if (credentials.login === login) throw error;
+      return Connection.open(address, credentials);
+    }
+  }
+}

@@ -1,0 +1,116 @@
+//! Finds the configured nodes again when they have moved to other addresses.
+//!
+//! A new address comes from `cluster.yaml` or from the membership. The gateway changes to it once the node answers there and not
+//! at its old one. Only a *change* of the membership counts, because a copy of a cluster can still list the original's addresses.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use tokio::{task::spawn_blocking, time::sleep};
+use wiber_client::Client;
+use wiber_net::admin;
+use wiber_protocol::{
+    config::{ClusterConfig, ConfigFile, NodeSpec},
+    status::NodeStatus,
+};
+
+use crate::{
+    cluster::Cluster,
+    supervisor::{Supervisor, is_this_machine},
+};
+
+const PAUSE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Moves {
+    /// The path of `cluster.yaml`.
+    pub path: PathBuf,
+    pub cluster: Cluster,
+    pub supervisor: Supervisor,
+    pub client: Client,
+}
+
+impl Moves {
+    /// Runs until it is dropped. `listed` has the nodes with which the gateway has started.
+    pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
+        let (configured, mut content) = (listed.len(), Vec::new());
+        // The address of each voter by cluster and name, and the changed ones by name.
+        let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
+        loop {
+            sleep(PAUSE).await;
+            let (path, before) = (self.path.clone(), content.clone());
+            if let Ok(Some(changed)) = spawn_blocking(move || read_changed(&path, &before)).await {
+                (content, listed) = changed;
+                self.client.set_witnesses(&listed);
+                self.cluster.set_listed(listed.clone());
+            }
+            if let Some((cluster, members)) = self.cluster.id().zip(self.cluster.members()) {
+                for voter in members.voters() {
+                    let spec = NodeSpec {
+                        id: voter.id.clone(),
+                        host: voter.host.clone(),
+                        port: voter.port,
+                    };
+                    let before = stored.insert((cluster.clone(), spec.id.clone()), spec.clone());
+                    if before.is_some_and(|before| before != spec) {
+                        announced.insert(spec.id.clone(), spec);
+                    }
+                }
+            }
+            for index in 0..configured {
+                let present = self.supervisor.spec(index);
+                let of_file = listed.iter().find(|node| node.id == present.id);
+                for spec in [of_file, announced.get(&present.id)].into_iter().flatten() {
+                    if *spec != present && !self.cluster.is_live(index) && self.answers(spec).await {
+                        tracing::info!(
+                            "{} has moved to {}",
+                            spec.id,
+                            admin::host_and_port(&spec.host, spec.port)
+                        );
+                        self.supervisor.move_to(index, spec.clone()).await;
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether the node at this address has the right name, and is in the cluster of the running members, if there are any.
+    async fn answers(&self, spec: &NodeSpec) -> bool {
+        let answer = admin::fetch(spec, admin::get("/status"), TIMEOUT).await;
+        let status = answer
+            .ok()
+            .and_then(|(_, body)| serde_json::from_slice::<NodeStatus>(&body).ok());
+        status.is_some_and(|status| {
+            let clusters = self.cluster.id().zip(status.cluster_id);
+            status.id == spec.id && clusters.is_none_or(|(own, found)| own == found.to_string())
+        })
+    }
+}
+
+/// Returns the content and the nodes of a file that has changed. The nodes report an invalid file.
+fn read_changed(path: &Path, before: &[u8]) -> Option<(Vec<u8>, Vec<NodeSpec>)> {
+    // A pipe can be read only once.
+    let content = path
+        .is_file()
+        .then(|| std::fs::read(path))?
+        .ok()
+        .filter(|content| content != before)?;
+    let file = ConfigFile::parse_bytes(&content, "cluster.yaml").ok()?;
+    Some((content, as_seen_here(&file).nodes))
+}
+
+/// Returns the cluster as this machine sees it. Nodes of this machine are reached at their own address, because the one
+/// that they have for other machines may not work here.
+pub(crate) fn as_seen_here(file: &ConfigFile) -> ClusterConfig {
+    let mut config = file.cluster();
+    for (node, entry) in config.nodes.iter_mut().zip(&file.nodes) {
+        if node.host != entry.host && is_this_machine(&entry.host) {
+            node.host.clone_from(&entry.host);
+        }
+    }
+    config
+}
