@@ -1,4 +1,4 @@
-# Three Wiber nodes: see docs/kubernetes.md. This file has not run on a real cluster.
+# Three Wiber nodes and their backup: see docs/kubernetes.md. This file has not run on a real cluster.
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: wiber }
@@ -57,9 +57,14 @@ spec:
         seccompProfile: { type: RuntimeDefault }
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
+      # Two nodes on one machine would be a majority. With fewer than three machines, a pod stays pending.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: wiber } } }
       topologySpreadConstraints:
         - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: { matchLabels: { app: wiber } }
       containers:
@@ -81,7 +86,9 @@ spec:
             # With `subPath`, the pod would not see changes.
             - { name: config, mountPath: /etc/wiber }
             - { name: certs, mountPath: /etc/wiber-certs }
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        - { name: tmp, emptyDir: {} }
         - { name: config, configMap: { name: wiber } }
         - { name: certs, secret: { secretName: wiber-certs, optional: true } }
   volumeClaimTemplates:
@@ -89,3 +96,54 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: { requests: { storage: 10Gi } }
+---
+# A backup in a bucket needs no volume, and also survives the loss of this Kubernetes cluster.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: wiber-backup }
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: { requests: { storage: 100Gi } }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: { name: wiber-backup }
+spec:
+  replicas: 1
+  # A place has only one writer.
+  strategy: { type: Recreate }
+  selector: { matchLabels: { app: wiber-backup } }
+  template:
+    metadata: { labels: { app: wiber-backup } }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+      containers:
+        - name: backup
+          image: wiber
+          imagePullPolicy: IfNotPresent
+          # The place can be s3://bucket/prefix. After a restore, name a new one.
+          command: [wiber, backup, --follow, /var/lib/wiber-backup/1, --keep, 7d]
+          # The variables of S3, and WIBER_USER and WIBER_PASSWORD if the cluster has users.
+          envFrom: [{ secretRef: { name: wiber-backup, optional: true } }]
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          resources: { requests: { cpu: 50m, memory: 256Mi } }
+          volumeMounts:
+            - { name: backup, mountPath: /var/lib/wiber-backup }
+            - { name: config, mountPath: /etc/wiber }
+            - { name: ca, mountPath: /etc/wiber-certs }
+            # `wiber restore --topic` keeps the topic's records here.
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - { name: backup, persistentVolumeClaim: { claimName: wiber-backup } }
+        - { name: config, configMap: { name: wiber } }
+        - { name: ca, secret: { secretName: wiber-certs, optional: true, items: [{ key: ca.pem, path: ca.pem }] } }
+        - { name: tmp, emptyDir: {} }

@@ -33,8 +33,23 @@ def passes(pod: Machine, probe: dict[str, Any]) -> bool:
         connection.close()
 
 
+def side_pod(network: Network, owner: dict[str, Any], address: str, text: str) -> tuple[Machine, list[str]]:
+    """Makes the pod of a Deployment or a Job, with empty volumes. Also returns its command."""
+    [container] = owner["spec"]["template"]["spec"]["containers"]
+    pod = Machine(network, container["name"], address)
+    for mount in container["volumeMounts"]:
+        pod.mount_disk(pod.root / mount["mountPath"].lstrip("/"))
+    project(pod, "first", text)
+    return pod, container["command"]
+
+
+def succeeds(machine: Machine, *words: str) -> bool:
+    return subprocess.run(machine.command(*words), capture_output=True, check=False).returncode == 0
+
+
 def kubernetes(network: Network) -> None:
-    config, headless, service, _budget, stateful = yaml.safe_load_all((CONFIG / "kubernetes.yaml").read_text())
+    objects = yaml.safe_load_all((CONFIG / "kubernetes.yaml").read_text())
+    config, headless, service, _budget, stateful, _claim, backup = objects
     spec, text = stateful["spec"], config["data"]["cluster.yaml"]
     [container] = spec["template"]["spec"]["containers"]
     pods = [Machine(network, f"{stateful['metadata']['name']}-{at}", f"10.7.0.1{at}") for at in range(spec["replicas"])]
@@ -49,6 +64,8 @@ def kubernetes(network: Network) -> None:
             await_ready(pod)
         network.names[f"{pod.name}.{spec['serviceName']}"] = [pod.address]
 
+    writer, command = side_pod(network, backup, "10.7.0.30", text)
+    writer.start(*command)
     for pod in pods:
         pod.mount_disk(pod.data)
         project(pod, "first", text)
@@ -76,16 +93,40 @@ def kubernetes(network: Network) -> None:
         project(pod, "second", text.replace("limits: {", "limits: { max_topics: 77,"))
     wait_for("the new limit", lambda: '"max":77}' in pods[0].wiber(f"status --wait 1m --json --addr {name}"))
 
+    place = command[command.index("--follow") + 1]
+    pods[0].wiber("pub late precious")
+    wait_for("the backup", partial(succeeds, writer, "wiber", "restore", place, "--topic", "late", "--as", "copy"))
+    writer.stop()
+    for pod in pods:
+        pod.stop()
+        pod.mount_disk(pod.data)
+        del network.names[f"{pod.name}.{spec['serviceName']}"]
+    job = yaml.safe_load((CONFIG / "kubernetes-restore.yaml").read_text())
+    restorer, command = side_pod(network, job, "10.7.0.31", text)
+    volume = Path(place).parent.relative_to("/")
+    run("mount", "--bind", writer.root / volume, restorer.root / volume)
+    # Nothing tells the command whose volume this is.
+    run("mount", "--bind", pods[2].data, restorer.data)
+    run(*restorer.command(*command))
+    for pod in pods:
+        start(pod)
+    pods[0].wiber("status --wait 1m")
+    assert "precious" in pods[0].wiber("history late")
+
 
 def await_health(container: Machine, service: dict[str, Any]) -> None:
-    command = container.command(*service["healthcheck"]["test"][1:])
-    wait_for("a healthy container", lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
+    wait_for("a healthy container", partial(succeeds, container, *service["healthcheck"]["test"][1:]))
 
 
 def compose(network: Network) -> None:
     file = yaml.safe_load((CONFIG / "compose.yaml").read_text())
     services = {Machine(network, service["hostname"], "10.7.0.9"): service for service in file["services"].values()}
-    for turn in [1, 2]:
+    first, second, third = services
+    for turn in [1, 2, 3]:
+        if turn == 3:
+            second.wiber("restore /var/lib/wiber/all.wiber --replace")
+            for container in first, third:
+                container.mount_disk(container.data)
         for at, (container, service) in enumerate(services.items()):
             container.write("cluster.yaml", file["configs"]["cluster"]["content"])
             container.move(f"10.7.0.{turn}{at}")
@@ -93,7 +134,9 @@ def compose(network: Network) -> None:
             container.start(*service["command"])
         for container, service in services.items():
             await_health(container, service)
-        assert f"offset {turn}" in next(iter(services)).wiber("pub lobby hello")
+        assert f"offset {turn}" in first.wiber("pub lobby hello")
+        second.wiber("status --wait 1m")
+        second.wiber("backup /var/lib/wiber/all.wiber")
         for at, (container, service) in enumerate(services.items()):
             if at == 1:
                 # One stopped container leaves the others healthy.

@@ -16,8 +16,10 @@ import buckets
 import fresh
 import from_nats
 import large
+import proxy
 import queues
 import trials
+import volumes
 from servers import Lab
 
 Test = Callable[[Lab, float], None]
@@ -34,7 +36,7 @@ parser.add_argument("--gigabytes", type=float, help="also back up and restore th
 options = parser.parse_args()
 ports: set[int] = set()
 # A developer's own settings must not lead a test to a real bucket.
-for name in [name for name in os.environ if name.startswith("AWS_")]:
+for name in [name for name in os.environ if name.startswith(("AWS_", "WIBER_S3_"))]:
     del os.environ[name]
 
 
@@ -76,9 +78,13 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, buckets.every_request_is_retried_at_a_virtual_host),
         pool.submit(passes, buckets.a_locked_file_holds_up_nothing),
         pool.submit(passes, buckets.expiring_credentials_are_read_again),
+        pool.submit(passes, buckets.another_kind_of_listing_is_read),
+        pool.submit(passes, proxy.a_bucket_is_reached_through_a_proxy, True),
+        pool.submit(passes, volumes.a_restore_works_on_any_volume),
     ]
     if options.trials:
         runs += [
+            pool.submit(passes, proxy.a_bucket_is_reached_through_a_proxy, False),
             pool.submit(passes, trials.requests_are_few_and_the_backup_is_close, 120),
             pool.submit(passes, trials.kept_moments_are_restored_from_a_throttled_bucket, 20),
             pool.submit(passes, trials.a_writer_takes_over_only_from_a_silent_one),

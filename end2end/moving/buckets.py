@@ -2,6 +2,7 @@
 
 import json
 from datetime import UTC, datetime, timedelta
+from html import escape
 
 from backups import follow
 from fresh import await_restorable, bases, with_journal
@@ -29,6 +30,25 @@ def every_request_is_retried_at_a_virtual_host(lab: Lab, _: float) -> None:
     await_restorable(cluster, PLACE)
     assert {request.host for request in s3.seen} == {f"backups.localhost:{s3.server_port}"}
     s3.assert_no_key_is_written_twice_a_second()
+
+
+class OtherS3(S3):
+    """Knows only version 1 of listings, has another namespace, and lists a folder."""
+
+    def listing(self, query: dict[str, str]) -> str:
+        files = self.files | {query["prefix"]: b""}
+        keys = [key for key in sorted(files) if key > query.get("marker", "")]
+        items = [f"<Contents><Key>{escape(key)}</Key><Size>{len(files[key])}</Size><Owner/></Contents>" for key in keys]
+        page = f"<IsTruncated>{len(keys) > 2}</IsTruncated>{''.join(items[:2])}"
+        return f"<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>{page}</ListBucketResult>"
+
+
+def another_kind_of_listing_is_read(lab: Lab, _: float) -> None:
+    cluster, place = with_journal(lab), f"{PLACE} a+b&c"
+    OtherS3(lab)
+    follow(cluster, place)
+    cluster.ok("pub", "journal", "one")
+    await_restorable(cluster, place)
 
 
 def a_locked_file_holds_up_nothing(lab: Lab, _: float) -> None:

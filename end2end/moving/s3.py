@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import ssl
 import threading
 import time
 from collections.abc import Callable
@@ -34,8 +35,10 @@ class S3(ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self, lab: Lab, *, real: bool = False, page: int = 1000) -> None:
+    def __init__(self, lab: Lab, *, real: bool = False, page: int = 1000, tls: ssl.SSLContext | None = None) -> None:
         super().__init__((HOST, 0), Handler)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.rule: Callable[[Request], Refusal] = lambda _: None
         self.files: dict[str, bytes] = {}
         self.times: dict[str, str] = {}
@@ -98,7 +101,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def handle(self) -> None:
         # Tests kill the clients.
-        with suppress(ConnectionError):
+        with suppress(ConnectionError, ssl.SSLEOFError):
             super().handle()
 
     def serve(self) -> None:

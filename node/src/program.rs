@@ -20,7 +20,7 @@ use wiber_folder::{
     atomic_file::OsFiles,
     data_dir::{self, DataDir},
     identity::{Identity, member},
-    origin,
+    origin, unstarted,
 };
 use wiber_net::{
     open_files,
@@ -239,6 +239,7 @@ fn open_folder(
         rebuild::check(&args.data_root, spec, config)?;
         data_dir::set_aside(&args.data_root, &args.id, now_us)?
     } else {
+        unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
         None
     };
     let folder = DataDir::open(

@@ -9,6 +9,7 @@ mod nodes;
 mod progress;
 mod prune;
 mod read;
+mod roster;
 mod s3;
 mod scrub;
 mod store;
@@ -29,8 +30,8 @@ use clap::{ArgGroup, Args};
 use wiber_folder::{backup, restore::Backup};
 use wiber_protocol::{config::NodeSpec, entry::Entry, status::BackupEvent};
 
-pub(crate) use self::read::Until;
-use self::{catalog::Catalog, read::BadBase, store::Store};
+use self::{catalog::Catalog, read::BadBase, roster::Roster, store::Store};
+pub(crate) use self::{read::Until, s3::ProxyOptions};
 use crate::{
     end::End,
     exit::{Interrupted, usage},
@@ -76,6 +77,8 @@ pub(crate) struct BackupOptions {
     #[arg(long, group = "mode")]
     forget: bool,
     #[command(flatten)]
+    proxy: ProxyOptions,
+    #[command(flatten)]
     nodes: NodesOptions,
 }
 
@@ -96,10 +99,10 @@ pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
         });
     };
     if options.list {
-        return inspect::list(place);
+        return inspect::list(place, &options.proxy);
     }
     if options.verify {
-        return inspect::verify(place);
+        return inspect::verify(place, &options.proxy);
     }
     let nodes = options.nodes.resolve()?;
     if options.follow {
@@ -112,7 +115,8 @@ pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
             keep >= Duration::from_secs(1),
             usage("--keep must be at least 1s")
         );
-        return follow::run(nodes, Store::open(place)?.impatient(), keep);
+        let store = Store::open(place, &options.proxy)?.impatient();
+        return follow::run(Roster::new(nodes, options.nodes.clone()), store, keep);
     }
     ensure!(
         !place.to_string_lossy().starts_with("s3://"),
@@ -161,6 +165,7 @@ pub(crate) type AnyBackup<'a> = Backup<&'a mut dyn Iterator<Item = anyhow::Resul
 /// that moment, if it is known.
 pub(crate) fn read<T>(
     place: &Path,
+    proxy: &ProxyOptions,
     until: Until,
     restore: impl Fn(AnyBackup<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Option<i64>)> {
@@ -185,7 +190,7 @@ pub(crate) fn read<T>(
         };
         return Ok((call(read::of_file(file, until)?, restore)?, time_us));
     }
-    let store = Store::open(place)?;
+    let store = Store::open(place, proxy)?;
     let catalog = Catalog::existing(&store)?;
     if catalog.extent.newest.is_none() && until == Until::End {
         warn(&format!(

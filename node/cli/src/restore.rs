@@ -22,7 +22,7 @@ use wiber_protocol::{
 
 use self::gap::Gap;
 use crate::{
-    backup::{self, AnyBackup, Until},
+    backup::{self, AnyBackup, ProxyOptions, Until},
     exit::usage,
     exit_codes,
     nodes::{self, NodesOptions},
@@ -60,13 +60,16 @@ pub(crate) struct RestoreOptions {
     /// Folder that contains the nodes' data folders [default: ./.data, or /var/lib/wiber with /etc/wiber/cluster.yaml]
     #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER")]
     data_root: Option<PathBuf>,
-    /// The node that gets the data; the others copy it [default: the first node of the configuration]
+    /// The node that gets the data; the others copy it [default: the first node that has a folder in the data root, or else the
+    /// first one]
     #[arg(long)]
     id: Option<String>,
     /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted. With --topic,
     /// delete the topic that has the name now, with its dead letters
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    proxy: ProxyOptions,
     #[command(flatten)]
     nodes: NodesOptions,
 }
@@ -120,11 +123,14 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
 fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeSpec)> {
     let file = options.config();
     let (config, path) = (nodes::read_config(&file)?.cluster(), file.display());
+    let has_folder = |node: &&NodeSpec| options.data_root().join(&node.id).is_dir();
+    // If the guess is wrong, the volume's own node takes the data: see `wiber_folder::unstarted`.
+    let guess = config.nodes.iter().find(has_folder).or(config.nodes.first());
     let own = match &options.id {
         Some(id) => config
             .node(id)
             .with_context(|| format!("--id: {path} has no node `{id}`"))?,
-        None => config.nodes.first().context("there is no node")?,
+        None => guess.context("there is no node")?,
     };
     let own = own.clone();
     Ok((config, own))
@@ -189,7 +195,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     } else {
         Existing::Refuse
     };
-    let read = backup::read(&options.file, options.until(), |backup| {
+    let read = backup::read(&options.file, &options.proxy, options.until(), |backup| {
         with_gap(backup, |backup| {
             restore::restore(backup, own, config, &options.data_root(), existing, now_us)
         })
@@ -226,7 +232,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
                 .iter()
                 .any(|node| node.id != own.id && is_elsewhere(node))
         {
-            text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/install.md says\n";
+            text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/install.md says, or give them empty volumes\n";
             return print(&(text + &last_steps(options))).map(drop);
         }
         return print(

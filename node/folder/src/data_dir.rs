@@ -28,6 +28,7 @@ use crate::{
 
 /// The name of the file that holds the identity of a data folder.
 pub const IDENTITY_FILE: &str = "identity.json";
+pub(crate) const LAMPORT_FILE: &str = "lamport";
 /// The file in the index folder that holds the snapshot at the retention cut.
 pub const CUT: &str = "cut";
 /// Tells an operator what to do when the node cannot repair a damaged file.
@@ -112,7 +113,7 @@ impl DataDir {
     }
 
     pub fn lamport_path(&self) -> PathBuf {
-        self.path.join("lamport")
+        self.path.join(LAMPORT_FILE)
     }
 }
 

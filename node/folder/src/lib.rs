@@ -10,3 +10,4 @@ pub mod origin;
 pub mod repair;
 mod replace;
 pub mod restore;
+pub mod unstarted;

@@ -73,7 +73,9 @@ impl Follower<'_> {
 
     /// After a failure, `files` has the keys that may have been written.
     fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
-        let mut download = self.runtime.block_on(nodes::Download::begin(self.nodes))?;
+        let mut download = self
+            .runtime
+            .block_on(nodes::Download::begin(&self.roster.nodes()))?;
         let unstored = Mutex::new(Vec::new());
         let next = || {
             ensure!(!self.has_ended.load(Relaxed), "the backup ends");

@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use wiber_folder::backup::FULL_PIECE_BYTES;
-use wiber_protocol::{config::NodeSpec, entry::Entry, ids::ClusterId, status::BackupEvent};
+use wiber_protocol::{entry::Entry, ids::ClusterId, status::BackupEvent};
 use wiber_state::Change;
 
 use super::{
@@ -23,6 +23,7 @@ use super::{
     claim::{self, Changed, Claim, Mixing, Occupied},
     nodes::{self, Fetched},
     progress::Progress,
+    roster::Roster,
     scrub::Scrub,
     store::Store,
     troubles::{Lasting, Troubles},
@@ -43,7 +44,7 @@ const TICKS_PERIOD: Duration = Duration::from_mins(10);
 /// What the threads of one claim share.
 pub(super) struct Follower<'a> {
     pub store: &'a Store,
-    pub nodes: &'a [NodeSpec],
+    pub roster: &'a Roster,
     pub runtime: &'a Handle,
     pub cluster_id: ClusterId,
     pub keep: Duration,
@@ -53,7 +54,7 @@ pub(super) struct Follower<'a> {
     reporting: Mutex<()>,
 }
 
-pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow::Result<()> {
+pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Result<()> {
     let (runtime, stops) = (runtime::shared()?, Arc::new(AtomicBool::new(false)));
     let mut end = runtime
         .block_on(async { End::new() })
@@ -63,10 +64,15 @@ pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow:
         stops.clone(),
         tokio::sync::oneshot::channel(),
     );
-    thread::spawn(move || drop(done.send(follow(&nodes, &store, keep, &handle, &stopping))));
+    let roster = Arc::new(roster);
+    let (shared, mut denial) = (roster.clone(), None);
+    thread::spawn(move || drop(done.send(follow(&shared, &store, keep, &handle, &stopping))));
     let ended = runtime.block_on(async {
-        if let Some(ended) = end.unless(&mut result).await {
-            return Some(ended);
+        tokio::select! {
+            ended = end.unless(&mut result) => if ended.is_some() {
+                return ended;
+            },
+            error = Box::pin(roster.follow()) => denial = Some(error),
         }
         stops.store(true, Relaxed);
         // Every file is written whole or not at all, so the process can end at any moment.
@@ -74,6 +80,9 @@ pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow:
     });
     // The threads may still use the runtime.
     std::mem::forget(runtime);
+    if let Some(error) = denial {
+        return Err(error);
+    }
     if ended.is_none() {
         warn("ending without waiting any longer; the newest changes may not be stored");
     }
@@ -81,7 +90,7 @@ pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow:
 }
 
 fn follow(
-    nodes: &[NodeSpec],
+    roster: &Roster,
     store: &Store,
     keep: Duration,
     runtime: &Handle,
@@ -89,10 +98,13 @@ fn follow(
 ) -> anyhow::Result<()> {
     let (mut troubles, mut has_begun, mut lost) = (Troubles::default(), false, None);
     while !stops.load(Relaxed) {
-        let begun = runtime.block_on(nodes::cluster_id(nodes)).and_then(|cluster_id| {
-            let (claim, catalog) = Claim::take(store, cluster_id)?;
-            Ok((claim, Progress::resume(store, catalog, lost.take())))
-        });
+        let begun = runtime
+            .block_on(nodes::cluster_id(&roster.nodes()))
+            .and_then(|cluster_id| {
+                let (claim, catalog) = Claim::take(store, cluster_id)?;
+                roster.set_cluster(cluster_id);
+                Ok((claim, Progress::resume(store, catalog, lost.take())))
+            });
         let (claim, progress) = match begun {
             Ok(begun) => begun,
             Err(error) if error.is::<Mixing>() => return Err(error),
@@ -115,7 +127,7 @@ fn follow(
         };
         let follower = Follower {
             store,
-            nodes,
+            roster,
             runtime,
             cluster_id: progress.catalog.cluster_id,
             keep,
@@ -207,7 +219,8 @@ impl Follower<'_> {
         let Some((at, checksum)) = self.progress.lock().position else {
             return Ok(false);
         };
-        let fetch = nodes::piece(self.nodes, node, self.cluster_id, (at.index, checksum));
+        let nodes = self.roster.nodes();
+        let fetch = nodes::piece(&nodes, node, self.cluster_id, (at.index, checksum));
         let (piece, bytes) = match self.runtime.block_on(fetch)? {
             Fetched::Piece(piece, bytes) => (piece, bytes),
             Fetched::Deleted => {
@@ -264,7 +277,7 @@ impl Follower<'_> {
         // A node that does not answer now gets the next report.
         drop(
             self.runtime
-                .block_on(nodes::tell(self.nodes, self.cluster_id, event)),
+                .block_on(nodes::tell(&self.roster.nodes(), self.cluster_id, event)),
         );
     }
 

@@ -11,15 +11,16 @@ use super::{
     catalog::{Catalog, HEAD, Head, Moment},
     open_file,
     read::{self, Until},
+    s3::ProxyOptions,
     scrub,
     store::Store,
     time_text,
 };
 use crate::output::{print, warn};
 
-pub(super) fn list(place: &Path) -> anyhow::Result<()> {
+pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     let text = if Store::is_named_by(place) {
-        describe(&without_broken_ends(&Store::open(place)?)?)
+        describe(&without_broken_ends(&Store::open(place, proxy)?)?)
     } else {
         let file = open_file(place).with_context(|| format!("cannot read {}", place.display()))?;
         describe_file(&file.header)
@@ -91,7 +92,7 @@ fn check_file(file: Reader<impl io::Read>) -> anyhow::Result<Option<Entry>> {
     })
 }
 
-pub(super) fn verify(place: &Path) -> anyhow::Result<()> {
+pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     if !Store::is_named_by(place) {
         let checked = open_file(place).and_then(|file| {
             let text = describe_file(&file.header);
@@ -100,7 +101,7 @@ pub(super) fn verify(place: &Path) -> anyhow::Result<()> {
         let text = checked.with_context(|| format!("cannot restore {}", place.display()))?;
         return print(&(text + "the backup is whole\n")).map(drop);
     }
-    let store = Store::open(place)?;
+    let store = Store::open(place, proxy)?;
     let mut catalog = Catalog::existing(&store)?;
     let mut faults = check_files(&store, &mut catalog);
     // The writer may have deleted the oldest files meanwhile.

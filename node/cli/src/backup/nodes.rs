@@ -168,6 +168,8 @@ pub(super) async fn piece(
         .unwrap_or_default();
     let path = format!("/backup/entries?cluster_id={cluster_id}&after={after}{checksum}");
     let mut refusals = Vec::new();
+    // The nodes may have changed since the last call.
+    *first %= nodes.len();
     for _ in nodes {
         let node = &nodes[*first];
         let fetched =
@@ -189,9 +191,10 @@ pub(super) async fn piece(
             .iter()
             .filter(move |refusal| refusal.status == Some(status))
     };
+    let answers = refusals.iter().filter(|refusal| refusal.status.is_some()).count();
     if let Some(refusal) = with(StatusCode::CONFLICT).next() {
         Ok(Fetched::Foreign(refusal.reason.clone()))
-    } else if 2 * with(StatusCode::MISDIRECTED_REQUEST).count() > nodes.len() {
+    } else if 2 * with(StatusCode::MISDIRECTED_REQUEST).count() > answers {
         Ok(Fetched::OtherCluster)
     } else if with(StatusCode::GONE).next().is_some() {
         Ok(Fetched::Deleted)

@@ -3,8 +3,10 @@
 
 mod http;
 mod keys;
+mod listing;
 mod md5;
 mod profile;
+mod proxy;
 mod refusal;
 
 use std::{
@@ -16,15 +18,18 @@ use std::{
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
-use chrono::DateTime;
 use hyper::Method;
-use rusty_s3::{Credentials, S3Action as _, UrlStyle, actions::ListObjectsV2};
+use rusty_s3::{Credentials, S3Action as _, UrlStyle};
 use url::Url;
 
+pub(super) use self::listing::About;
+pub(crate) use self::proxy::ProxyOptions;
 use self::{
     http::{CHECKSUM, Http, Upload},
     keys::Keys,
+    listing::{Next, Page},
     profile::{Profile, variable},
+    proxy::Proxy,
     refusal::{Cause, Refusal, backoff},
 };
 use super::troubles::Lasting;
@@ -40,14 +45,6 @@ const PATIENCE: Duration = Duration::from_mins(2);
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
 const DOUBLED_SLASH: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 
-/// What a listing says about a file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct About {
-    pub bytes: u64,
-    /// By the clock of the place, or 0 if it names no time.
-    pub written_us: i64,
-}
-
 pub(crate) struct Bucket {
     /// As the user wrote it.
     pub(super) name: String,
@@ -58,6 +55,8 @@ pub(crate) struct Bucket {
     prefix: String,
     keys: Keys,
     http: Http,
+    /// See [`proxy::unused_hint`].
+    proxy_hint: Option<String>,
     /// Whether any request has succeeded, so that the address and the credentials were right.
     has_worked: AtomicBool,
     /// Whether the user was told of retries since the last success.
@@ -96,7 +95,8 @@ fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
 
 impl Bucket {
     /// `place` is `bucket/prefix`.
-    pub(super) fn new(place: &str) -> anyhow::Result<Self> {
+    pub(super) fn new(place: &str, proxy: &ProxyOptions) -> anyhow::Result<Self> {
+        let proxy = Proxy::of(proxy)?;
         let place = place.trim_end_matches('/');
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         ensure!(!name.is_empty(), "expected s3://bucket/prefix");
@@ -130,7 +130,8 @@ impl Bucket {
                 format!("{prefix}/")
             },
             keys,
-            http: Http::new(tls.transpose()?)?,
+            proxy_hint: proxy::unused_hint().filter(|_| proxy.is_none()),
+            http: Http::new(tls.transpose()?, proxy)?,
             has_worked: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
         })
@@ -185,37 +186,51 @@ impl Bucket {
 
     /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
     fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, About)>, bool)> {
-        let (mut files, mut token) = (Vec::<(String, About)>::new(), None::<String>);
+        let (mut files, mut next) = (Vec::<(String, About)>::new(), None::<Next>);
         loop {
             let body = self.request(&Method::GET, None, &|keys| {
                 let mut listing = self.urls.list_objects_v2(Some(keys));
                 listing.with_prefix(&*self.prefix);
-                if let Some(token) = &token {
-                    listing.with_continuation_token(token);
-                } else if let Some(key) = from {
-                    listing.with_start_after(format!("{}{}", self.prefix, &key[..key.len() - 1]));
+                // Some servers would encode the keys without saying so.
+                listing.query_mut().remove("encoding-type");
+                match (&next, from) {
+                    (Some(Next::Token(token)), _) => listing.with_continuation_token(token),
+                    (Some(Next::After(key)), _) => {
+                        listing.with_start_after(key);
+                        listing.query_mut().insert("marker", key);
+                    }
+                    (None, Some(key)) => {
+                        listing.with_start_after(format!("{}{}", self.prefix, &key[..key.len() - 1]));
+                    }
+                    (None, None) => {}
                 }
                 listing.sign(SIGNED_FOR)
             })?;
-            let page =
-                ListObjectsV2::parse_response(str::from_utf8(&body.context("the server answers 404")?)?)?;
-            for object in page.contents {
-                let key = object.key.strip_prefix(&self.prefix).map(str::to_owned);
-                let written = DateTime::parse_from_rfc3339(&object.last_modified.unwrap_or_default());
-                let about = About {
-                    bytes: object.size.unwrap_or(0),
-                    written_us: written.map_or(0, |time| time.timestamp_micros()),
-                };
-                files.extend(key.map(|key| (key, about)));
+            let page = Page::parse(&body.context("the server answers 404")?)
+                .context("the server's answer is not a listing")?;
+            let before = std::mem::replace(&mut next, page.next()?);
+            ensure!(
+                next.is_none() || next != before,
+                "the server repeats a page of its listing"
+            );
+            // Some servers also list folders.
+            for (key, about) in page.files.iter().filter(|(key, _)| !key.ends_with('/')) {
+                files.extend(key.strip_prefix(&self.prefix).map(|key| (key.to_owned(), *about)));
             }
-            token = page.next_continuation_token;
-            if token.is_none()
+            if next.is_none()
                 || from
                     .zip(files.last())
                     .is_some_and(|(key, (last, _))| key <= last.as_str())
             {
-                return Ok((files, token.is_none()));
+                return Ok((files, next.is_none()));
             }
+        }
+    }
+
+    fn with_hint(&self, error: anyhow::Error) -> anyhow::Error {
+        match &self.proxy_hint {
+            Some(hint) => anyhow!("{error:#}{hint}"),
+            None => error,
         }
     }
 
@@ -254,12 +269,16 @@ impl Bucket {
                         Cause::Lasting if !has_worked && self.has_doubled_slash() => {
                             bail!(Lasting(format!("{reason} ({DOUBLED_SLASH})")));
                         }
+                        // A firewall or the bucket's policy may admit only the proxy.
+                        Cause::Denied if !has_worked => {
+                            bail!(Lasting(reason + self.proxy_hint.as_deref().unwrap_or_default()))
+                        }
                         _ => bail!(Lasting(reason)),
                     }
                     (anyhow!(reason), self.patience, pause)
                 }
-                Err(error) if has_worked => (error, self.patience, Duration::ZERO),
-                Err(error) => (error, SHORT_PATIENCE, Duration::ZERO),
+                Err(error) if has_worked => (self.with_hint(error), self.patience, Duration::ZERO),
+                Err(error) => (self.with_hint(error), SHORT_PATIENCE, Duration::ZERO),
             };
             if failures > 0 && began.elapsed() >= patience {
                 return Err(error);

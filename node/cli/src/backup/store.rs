@@ -15,7 +15,7 @@ use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    s3::{About, Bucket, SHORT_PATIENCE},
+    s3::{About, Bucket, ProxyOptions, SHORT_PATIENCE},
     troubles::Lasting,
 };
 use crate::exit::usage;
@@ -36,9 +36,9 @@ impl Store {
         place.is_dir() || place.to_string_lossy().contains("://")
     }
 
-    pub(crate) fn open(place: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn open(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<Self> {
         Ok(match place.to_string_lossy().split_once("://") {
-            Some(("s3", rest)) => Self::Bucket(Box::new(Bucket::new(rest).map_err(usage)?)),
+            Some(("s3", rest)) => Self::Bucket(Box::new(Bucket::new(rest, proxy).map_err(usage)?)),
             Some(_) => anyhow::bail!(usage(
                 "a place is a folder or s3://bucket/prefix; name the server in AWS_ENDPOINT_URL"
             )),

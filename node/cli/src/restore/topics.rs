@@ -13,7 +13,9 @@ use wiber_protocol::{
     rpc::PublishOutcome,
     upkeep::{Copied, Upkeep},
 };
-use wiber_state::{Address, Carrier, Change, Command, Export, Snapshot, State, StateLimits};
+use wiber_state::{
+    Address, Carrier, Change, Command, Export, Snapshot, State, StateLimits, dead_letter_topic,
+};
 
 use super::{
     RestoreOptions,
@@ -74,7 +76,10 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
 
     let cannot = || format!("cannot restore from {}", options.place_name());
     let ((state, mut spool, gap, deletions), time_us) =
-        backup::read(&options.file, options.until(), |backup| replay(backup, olds)).with_context(cannot)?;
+        backup::read(&options.file, &options.proxy, options.until(), |backup| {
+            replay(backup, olds)
+        })
+        .with_context(cannot)?;
     let moment = super::moment(time_us, &gap);
     for name in olds {
         deletions.check(&state, name, options.replace)?;
@@ -115,8 +120,9 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         return Err(error);
     }
     print(&format!(
-        "restored from the backup {moment}\n{}",
-        report(&export)?
+        "restored from the backup {moment}\n{}{}",
+        report(&export)?,
+        rights(&export, olds, news)?
     ))?;
     warn_of_losses(&export);
     Ok(())
@@ -236,6 +242,40 @@ fn report(export: &Export) -> anyhow::Result<String> {
     }
     if !commands.is_empty() {
         write!(text, "no job and no schedule runs until you resume:\n{commands}")?;
+    }
+    Ok(text)
+}
+
+/// Rights go by name, so those for the old name of a topic do not cover its new one.
+fn rights(export: &Export, olds: &[String], news: &[String]) -> anyhow::Result<String> {
+    let mut text = String::new();
+    for (old, new) in olds.iter().zip(news).filter(|(old, new)| old != new) {
+        writeln!(
+            text,
+            "if the cluster has users, their rights for {old} do not apply to {new}:"
+        )?;
+        writeln!(text, "  workers and readers need `subscribe` for {new}")?;
+        let topic = export.topics().find(|topic| topic.name == new);
+        for (group, ..) in topic.iter().flat_map(|topic| &topic.groups) {
+            if *group == QUEUE_GROUP {
+                writeln!(
+                    text,
+                    "  a worker needs `publish` for {new} to add children or signals there, and also `manage` to declare a schedule or other settings"
+                )?;
+            }
+            writeln!(
+                text,
+                "  reading dead letters needs `subscribe` for {}",
+                dead_letter_topic(new, group)
+            )?;
+        }
+        let results = [RESULTS_PREFIX, new].concat();
+        if export.topics().any(|topic| topic.name == results) {
+            writeln!(
+                text,
+                "  workers that publish their results need `publish` for {results}"
+            )?;
+        }
     }
     Ok(text)
 }

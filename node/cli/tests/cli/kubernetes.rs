@@ -4,7 +4,11 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wiber_protocol::{config::ConfigFile, upkeep::ClusterLimits};
 
-const FILE: &str = include_str!("../../../../config/kubernetes.yaml");
+const FILE: &str = concat!(
+    include_str!("../../../../config/kubernetes.yaml"),
+    "---\n",
+    include_str!("../../../../config/kubernetes-restore.yaml")
+);
 const MANUAL: &str = include_str!("../../../../docs/kubernetes.md");
 
 fn object(kind: &str) -> Value {
@@ -26,27 +30,45 @@ fn has_only(object: &Value, allowed: &str) {
 
 /// The standard forbids single fields. This test allows only fields that it does not restrict, and checks the required ones.
 #[test]
-fn the_pod_is_restricted() {
-    let template = &object("StatefulSet")["spec"]["template"];
+fn the_pods_are_restricted() {
+    for kind in ["StatefulSet", "Deployment", "Job"] {
+        check_restricted(&object(kind)["spec"]["template"]);
+    }
+}
+
+#[test]
+fn no_machine_gets_two_nodes_and_no_other_pod_counts_as_one() {
+    let labels = |kind| object(kind)["spec"]["template"]["metadata"]["labels"].clone();
+    let rules = &object("StatefulSet")["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
+    assert_eq!(
+        rules["requiredDuringSchedulingIgnoredDuringExecution"],
+        json!([{"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels("StatefulSet")}}])
+    );
+    for kind in ["Deployment", "Job"] {
+        assert_ne!(labels(kind)["app"], labels("StatefulSet")["app"]);
+    }
+}
+
+fn check_restricted(template: &Value) {
     has_only(&template["metadata"], "labels");
     let (pod, context) = (&template["spec"], &template["spec"]["securityContext"]);
     has_only(
         pod,
-        "automountServiceAccountToken enableServiceLinks securityContext topologySpreadConstraints containers volumes",
+        "automountServiceAccountToken enableServiceLinks restartPolicy securityContext affinity topologySpreadConstraints containers volumes",
     );
     has_only(context, "runAsNonRoot seccompProfile fsGroup fsGroupChangePolicy");
     assert_eq!(context["runAsNonRoot"], true);
     assert_eq!(context["seccompProfile"], json!({"type": "RuntimeDefault"}));
-    for volume in pod["volumes"].as_array().unwrap() {
+    for volume in pod["volumes"].as_array().expect("a list") {
         has_only(
             volume,
             "name configMap csi downwardAPI emptyDir ephemeral persistentVolumeClaim projected secret",
         );
     }
-    for container in pod["containers"].as_array().unwrap() {
+    for container in pod["containers"].as_array().expect("a list") {
         has_only(
             container,
-            "name image imagePullPolicy command securityContext resources livenessProbe readinessProbe volumeMounts",
+            "name image imagePullPolicy command envFrom securityContext resources livenessProbe readinessProbe volumeMounts",
         );
         let context = &container["securityContext"];
         has_only(
@@ -55,8 +77,11 @@ fn the_pod_is_restricted() {
         );
         assert_eq!(context["allowPrivilegeEscalation"], false);
         assert_eq!(context["capabilities"], json!({"drop": ["ALL"]}));
-        for probe in ["livenessProbe", "readinessProbe"] {
-            has_only(&container[probe]["httpGet"], "path port");
+        for probe in ["livenessProbe", "readinessProbe"]
+            .iter()
+            .filter_map(|name| container.get(name))
+        {
+            has_only(&probe["httpGet"], "path port");
         }
     }
 }

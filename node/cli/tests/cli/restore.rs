@@ -110,7 +110,11 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
         "{said}"
     );
     assert_eq!(ended("mails"), before);
-    cluster.stdout_of(&[&restore[..], &["--as", "copy"]].concat());
+    assert!(!said.contains("rights"), "{said}");
+    let said = cluster.stdout_of(&[&restore[..], &["--as", "copy"]].concat());
+    for name in ["copy", "dead.copy.workers"] {
+        assert!(said.contains(&format!("`subscribe` for {name}\n")), "{said}");
+    }
 
     for queue in ["mails", "copy"] {
         let is_paused = || {

@@ -5,13 +5,18 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Method, Request, Response, client::conn::http1, header::HOST};
+use hyper::{
+    Method, Request, Response,
+    client::conn::http1,
+    header::{HOST, PROXY_AUTHORIZATION},
+};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{runtime::Runtime, time::timeout};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
+use super::proxy::Proxy;
 use crate::{
     outside::{self, Socket},
     runtime,
@@ -33,14 +38,16 @@ pub(super) type Upload<'a> = Option<(&'a Bytes, &'a str)>;
 
 pub(super) struct Http {
     tls: Option<TlsConnector>,
+    proxy: Option<Proxy>,
     idle: Mutex<Vec<(Connection, Instant)>>,
     runtime: Runtime,
 }
 
 impl Http {
-    pub(super) fn new(tls: Option<TlsConnector>) -> anyhow::Result<Self> {
+    pub(super) fn new(tls: Option<TlsConnector>, proxy: Option<Proxy>) -> anyhow::Result<Self> {
         Ok(Self {
             tls,
+            proxy,
             idle: Mutex::default(),
             runtime: runtime::shared()?,
         })
@@ -56,6 +63,13 @@ impl Http {
             .method(method)
             .uri(&url[Position::BeforePath..])
             .header(HOST, &url[Position::BeforeHost..Position::AfterPort]);
+        // Most proxies open tunnels only for HTTPS, and take other requests with their whole URL.
+        if let (Some(proxy), None) = (&self.proxy, &self.tls) {
+            request = request.uri(url.as_str());
+            if let Some(login) = &proxy.login {
+                request = request.header(PROXY_AUTHORIZATION, login);
+            }
+        }
         if let Some((_, checksum)) = upload {
             request = request.header(CHECKSUM, checksum);
         }
@@ -100,7 +114,12 @@ impl Http {
         } else {
             host
         };
-        let socket = outside::connect(machine, url.port_or_known_default().unwrap_or(443)).await?;
+        let port = url.port_or_known_default().unwrap_or(443);
+        let socket = match &self.proxy {
+            Some(proxy) if self.tls.is_some() => proxy.tunnel(host, port).await?,
+            Some(proxy) => proxy.connect().await?,
+            None => outside::connect(machine, port).await?,
+        };
         let socket: Box<dyn Socket> = match &self.tls {
             Some(tls) => outside::secure(socket, host, tls).await?,
             None => Box::new(socket),

@@ -5,6 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Response, header::RETRY_AFTER};
 
+use super::proxy::LOGIN_HINT;
+
 /// Codes that ask for another attempt, although some servers send them with a status below 500.
 const PASSING: [&str; 12] = [
     "BadDigest",
@@ -60,6 +62,7 @@ impl Refusal {
             _ => Cause::Lasting,
         };
         let hint = match status {
+            407 => LOGIN_HINT,
             301 | 307 => "; set AWS_REGION to the bucket's region",
             _ if message.to_lowercase().contains("virtual") => "; set AWS_S3_ADDRESSING_STYLE=virtual",
             _ => "",

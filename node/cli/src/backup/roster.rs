@@ -1,0 +1,137 @@
+//! The nodes that a continuous backup asks. They follow the configuration file and the members of the cluster.
+//!
+//! As in the client library, a learned address is used only after its node has named the backup's cluster.
+
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use wiber_net::admin::{self, AdminError};
+use wiber_protocol::{
+    census::is_same_address, config::NodeSpec, denial, ids::ClusterId, line::NodesLine, status::NodeStatus,
+};
+
+use crate::nodes::{NodesOptions, ask_client_port};
+
+const PAUSE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Roster {
+    options: NodesOptions,
+    /// Never empty.
+    used: Mutex<Vec<NodeSpec>>,
+    cluster_id: Mutex<Option<ClusterId>>,
+}
+
+/// What [`Roster::follow`] keeps between its rounds.
+struct Known {
+    given: Vec<NodeSpec>,
+    learned: Vec<NodeSpec>,
+    /// The members that the cluster has last listed.
+    members: Vec<NodeSpec>,
+}
+
+fn has(nodes: &[NodeSpec], node: &NodeSpec) -> bool {
+    nodes.iter().any(|other| is_same_address(other, node))
+}
+
+fn union<'a>(nodes: impl Iterator<Item = &'a NodeSpec>) -> Vec<NodeSpec> {
+    let mut all = Vec::new();
+    for node in nodes {
+        if !has(&all, node) {
+            all.push(node.clone());
+        }
+    }
+    all
+}
+
+impl Roster {
+    pub(super) fn new(nodes: Vec<NodeSpec>, options: NodesOptions) -> Self {
+        Self {
+            options,
+            used: Mutex::new(nodes),
+            cluster_id: Mutex::default(),
+        }
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeSpec> {
+        self.used.lock().clone()
+    }
+
+    /// Names the cluster whose members are learned.
+    pub(super) fn set_cluster(&self, id: ClusterId) {
+        *self.cluster_id.lock() = Some(id);
+    }
+
+    /// Keeps the nodes current. Returns only if they keep refusing this process, which a restart with other settings can mend.
+    pub(super) async fn follow(&self) -> anyhow::Error {
+        let mut known = Known {
+            given: self.nodes(),
+            learned: Vec::new(),
+            members: Vec::new(),
+        };
+        let mut denied_since = None;
+        loop {
+            sleep(PAUSE).await;
+            known.given = self.options.read_again().await.unwrap_or(known.given);
+            match self.refresh(&mut known).await {
+                Some(error)
+                    if denied_since.get_or_insert_with(Instant::now).elapsed() >= denial::PATIENCE =>
+                {
+                    return anyhow!("the backup ends, because the nodes no longer let it in: {error}");
+                }
+                Some(_) => {}
+                None => denied_since = None,
+            }
+        }
+    }
+
+    /// Returns a denial if no node has accepted the request.
+    async fn refresh(&self, known: &mut Known) -> Option<AdminError> {
+        let own = self.cluster_id.lock().map(|id| id.to_string());
+        let asked = union(known.given.iter().chain(&known.members));
+        let answers = join_all(asked.iter().map(|node| ask(node, &asked))).await;
+        let of_cluster = || {
+            let lines = asked
+                .iter()
+                .zip(&answers)
+                .filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?.as_ref()?)));
+            lines.filter(|(_, line)| Some(&line.cluster_id) == own.as_ref())
+        };
+        let members = union(of_cluster().flat_map(|(_, line)| &line.nodes));
+        if !members.is_empty() {
+            known.learned = union(known.learned.iter().chain(of_cluster().map(|(node, _)| node)));
+            known.learned.retain(|node| has(&members, node));
+            known.members = members;
+        }
+        // The address of a former member would cost each request a timeout, and outvote a restored cluster.
+        let given = asked
+            .iter()
+            .zip(&answers)
+            .filter(|(node, answer)| has(&known.given, node) && (answer.is_ok() || known.learned.is_empty()));
+        *self.used.lock() = union(known.learned.iter().chain(given.map(|(node, _)| node)));
+        let errors: Option<Vec<_>> = answers.into_iter().map(Result::err).collect();
+        errors?.into_iter().find(AdminError::is_denied)
+    }
+}
+
+/// Asks a node for its cluster and the members. A writer need not reach the client port, but that port has the newer addresses.
+async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Option<NodesLine>, AdminError> {
+    let (_, body) = admin::fetch(node, admin::get("/status"), TIMEOUT).await?;
+    if let Ok(Some(line)) = timeout(TIMEOUT, ask_client_port(node)).await {
+        return Ok(Some(line));
+    }
+    let line = || {
+        let status: NodeStatus = serde_json::from_slice(&body).ok()?;
+        let mut line = NodesLine::of_status(status.cluster_id, &status.members)?;
+        // The status of a copied cluster can still list the addresses of the original.
+        let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
+        if lists_itself && !line.nodes.iter().any(|member| has(asked, member)) {
+            line.nodes.clear();
+        }
+        Some(line)
+    };
+    Ok(line())
+}
