@@ -118,6 +118,12 @@ async fn settle(
     request: &RecordDetails,
 ) {
     let lease = member.handle().lease(request);
+    // This process may have been frozen, and another member may have run the command meanwhile.
+    if let Some((lease, _)) = lease.as_ref().zip(command)
+        && let Err(lost) = lease.confirm(Duration::MAX).await
+    {
+        return warn(&format!("offset {} is not answered: {lost}", request.offset));
+    }
     let settled = async {
         let body = answer(options, command, request)
             .await

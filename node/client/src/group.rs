@@ -10,6 +10,7 @@ mod holding;
 pub(crate) mod job;
 mod lease;
 mod member;
+pub(crate) mod pulse;
 pub(crate) mod result;
 pub(crate) mod work;
 

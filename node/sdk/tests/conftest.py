@@ -49,7 +49,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
         program.process.wait()
 
 
-@pytest.fixture(params=[5, 4], ids=lambda number: f"format {number}")
+@pytest.fixture(params=[6, 4], ids=lambda number: f"format {number}")
 def log_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
     """Pins the nodes that later fixtures start."""
     monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", str(request.param))
@@ -69,7 +69,7 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     node = Nodes(tmp_path_factory.mktemp("shared"), 1)
     try:
         node.start()
-        wait_for("the newest log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= 5)
+        wait_for("the newest log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= 6)
         yield node
     finally:
         node.end()

@@ -1,12 +1,14 @@
 /** Steps, progress, waits and joins, and what a handler can do wrong with them. */
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { createInterface } from "node:readline";
 import { after, describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { SpanStatusCode } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import {
@@ -100,6 +102,15 @@ test("a handler with steps needs no cluster in a test", async () => {
   }
 });
 
+test("only a caught step that runs again is warned of", async () => {
+  const job = makeJob();
+  const caught = (name: string) => job.step(name, assert.fail).catch(() => "caught");
+  await Promise.all([caught("card"), caught("repeated")]);
+  await job.step("repeated", () => caught("inner"));
+  await assert.rejects(job.wait("shipped"), Sleeping);
+  assert.deepEqual(lines.join().match(/\w+(?=, which will run again after the sleep in shipped)/g), ["card"]);
+});
+
 test("a wrong call throws in the handler", async () => {
   const job = makeJob();
   await job.step("once", () => {});
@@ -158,6 +169,74 @@ test("an older cluster refuses a step before it runs, and progress does no harm"
 });
 
 describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
+  for (const cause of ["cancel", "maxRunMs", "order"]) {
+    test(`a handler that ignores its signal keeps its name or key, but not its place: ${cause}`, async (t) => {
+      const queue = newQueue({ ackTimeoutMs: 3_000, maxDeliveries: 1, order: "key" });
+      const options = cause === "order" ? { key: "k" } : ({ unique: "u", onDuplicate: "replace" } as const);
+      let isReleased = false;
+      const first = await queue.enqueue("stuck", options);
+      await start(t, (job) => (job.data ? until(() => isReleased) : isReleased), { maxRunMs: 100 }, queue);
+      await until(async () => (await first.state()) === "running");
+      if (cause === "cancel") await first.cancel();
+      const second = await queue.enqueue(null, options);
+      // This job is due after the time that a handler has to stop.
+      await (await queue.enqueue(null, { delayMs: 6_000 })).result(PATIENCE_MS);
+      isReleased = true;
+      assert.equal(await second.result(PATIENCE_MS), true);
+    });
+  }
+
+  test("a step leaves out only the messages whose ids are taken", async (t) => {
+    const [fresh, same, other] = [newQueue(), newQueue(), newQueue()];
+    await Promise.all([same.client.publish(same.name, "paid", { id: 7 }), other.enqueue("ordered", { id: 7 })]);
+    const handle = await start(t, (job) =>
+      job.step("card", () => {
+        job.enqueue(fresh, "paid", { id: 7 });
+        job.publish(same.name, "paid", { id: 7 });
+        job.enqueue(other, "paid", { id: 7 });
+        return job.attempt;
+      }),
+    );
+    assert.deepEqual([await handle.result(PATIENCE_MS), await textsOf(fresh)], [1, ["paid"]]);
+    assert.match(logOf(handle), new RegExp(`^warn .* leaves out a message to ${other.name}`, "m"));
+  });
+
+  test("a refused step waits for room or makes its job dead, and does not run again", async (t) => {
+    const [topic, queue] = [randomUUID(), newQueue()];
+    const limit = (count: string) =>
+      promisify(execFile)("wiber", ["topics", "set", topic, "--max-records", count, "--discard", "new"]);
+    let charges = 0;
+    const charge = (job: Job, expect?: number) => job.step("card", () => job.publish(topic, ++charges, { expect }));
+    await assert.rejects(
+      run(t, (job) => charge(job, 9)),
+      /offset_mismatch.*has run but is not stored/,
+    );
+    await queue.client.publish(topic, null);
+    await limit("1");
+    await assert.rejects(run(t, charge, { maxRunMs: 1_000 }), /topic_full.*has run but is not stored/);
+    const waiting = await start(t, charge);
+    await until(() => logOf(waiting).includes("waits: topic_full"));
+    await limit("2");
+    await waiting.result(PATIENCE_MS);
+    assert.equal(charges, 3);
+  });
+
+  test("the parent of a dead child is dead at once, and one retry mends both", async (t) => {
+    const parts = newQueue();
+    let isMended = false;
+    await start(t, () => isMended || Promise.reject(new Reject("no such address")), {}, parts);
+    const parent = await start(t, async (job) => {
+      const children = await job.join("the parts", [parts.message(null)]);
+      await job.step("later", () => {});
+      return children.results().catch((cause) => Promise.reject(new Error("unpacked", { cause })));
+    });
+    await assert.rejects(parent.result(PATIENCE_MS), /the parts is dead: Reject: no such address/);
+    assert.match(logOf(parent), /dead after attempt 1/);
+    isMended = true;
+    await parent.retry();
+    assert.deepEqual(await parent.result(PATIENCE_MS), [true]);
+  });
+
   test("a step runs once, and each run gets the same value", async (t) => {
     const [at, runs, calls] = [new Date(0), [] as unknown[], [] as number[]];
     const same = ["", "7", "{}", 0, false, null, Buffer.from([255]), Buffer.from("a"), Buffer.alloc(0)];

@@ -294,8 +294,15 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
     client = wiber.Client(nodes.addresses, tls=ca, user="a", password=files[0].read_text(), timeout=60)
     queue = wiber.Queue("jobs", client=client)
     queue.enqueue(id="later", delay=600)
+    client.publish("jobs", id="plain", delay=600)
     with wiber.Client(nodes.addresses, tls=ca, user="b", password=files[1].read_text()) as colleague:
-        assert wiber.Queue("jobs", client=colleague).job("later").cancel()
+        theirs = wiber.Queue("jobs", client=colleague)
+        assert theirs.job("plain").cancel()
+        if log_format == 4:
+            assert theirs.job("later").cancel()
+        else:
+            with pytest.raises(wiber.Denied):
+                theirs.job("later").cancel()
     right = {"WIBER_ADDR": nodes.addresses, "WIBER_TLS_CA": str(ca), "WIBER_USER": "b"}
     right["WIBER_PASSWORD_FILE"] = str(files[1])
     other = Nodes(nodes.folder / "other", 1, nodes.ports[0])

@@ -343,7 +343,7 @@ def test_an_operators_setting_stays_until_the_code_changes(log_format: int, node
     assert after(3, wiber.Queue.counts) == after(3, wiber.Queue.enqueue) == 3
     nodes.ask("QUEUE q --max-deliveries 7")
     assert after(4, lambda queue: (queue.counts(), queue.jobs(), queue.lanes(), queue.pause())) == 7
-    assert after(3, wiber.Queue.enqueue) == (7 if log_format == 5 else 3)
+    assert after(3, wiber.Queue.enqueue) == (7 if log_format >= 5 else 3)
     assert after(3, wiber.Queue.declare) == 3
     assert after(4, lambda queue: (queue.counts(), queue.enqueue())) == 4
 

@@ -101,6 +101,21 @@ fn long_jobs_and_replies_are_extended_and_ctrl_c_lets_a_job_end() {
 }
 
 #[test]
+fn a_thawed_worker_starts_no_job_that_has_timed_out() {
+    let cluster = Cluster::start(1);
+    let worker = worker(&cluster, "--ack-timeout 2s --max-deliveries 1", "tee -a started");
+    cluster.ok("pub jobs a");
+    cluster.await_output("history out -f %s", "a");
+    worker.signal(Signal::STOP);
+    cluster.ok("pub jobs b");
+    cluster.await_output("history dead.jobs.g -f %s", "b");
+    worker.signal(Signal::CONT);
+    cluster.ok("pub jobs c");
+    cluster.await_output("history out -f %s", "ac");
+    assert_eq!(fs::read_to_string(cluster.path("started")).unwrap(), "ac");
+}
+
+#[test]
 fn a_hung_job_is_killed_and_a_mistyped_command_takes_no_job() {
     let cluster = Cluster::start(1);
     cluster.ok("pub jobs hangs");

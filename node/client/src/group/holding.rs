@@ -8,16 +8,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use wiber_protocol::line::{GroupName, JobsCommand};
 
+use super::pulse::Pulse;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
 /// For 5 ms after a confirmation, the node takes further jobs for confirmed.
 const CONFIRMED_FOR: Duration = Duration::from_millis(4);
-/// The node gives back an unconfirmed job after 2 s or more.
-const STALL: Duration = Duration::from_millis(1_500);
-const TICK: Duration = Duration::from_millis(500);
 
 /// Shared by a worker and the task of its member.
 #[derive(Clone)]
@@ -28,9 +26,8 @@ pub(super) struct Holding {
 }
 
 struct Times {
-    /// When the member's task last showed that it runs.
-    ran: Instant,
-    doubts_until: Instant,
+    /// The pauses of the member's task.
+    pulse: Pulse,
     confirmed: Instant,
 }
 
@@ -45,8 +42,7 @@ impl Holding {
             },
             longest_ms,
             times: Arc::new(Mutex::new(Times {
-                ran: now,
-                doubts_until: now,
+                pulse: Pulse::new(),
                 confirmed: now,
             })),
         }
@@ -58,7 +54,6 @@ impl Holding {
 
     /// Queues the commands that follow the join. The refusal of an older node does no harm.
     pub(super) fn begin(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
-        self.times().ran = Instant::now();
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
     }
@@ -78,18 +73,15 @@ impl Holding {
 
     /// Waits for the next tick, and notes that the member's task runs. Cancel safe.
     pub(super) async fn tick(&self) {
-        let due = self.times().ran + TICK;
-        sleep_until(due).await;
-        let (mut times, now) = (self.times(), Instant::now());
-        if now - times.ran > STALL {
-            times.doubts_until = now + STALL;
-        }
-        times.ran = now;
+        let pulse = self.times().pulse;
+        pulse.due().await;
+        self.times().pulse.beat();
     }
 
-    /// Returns whether the member has just been frozen or blocked, so that a job may have gone to another worker.
-    pub(super) fn has_stalled(&self) -> bool {
-        let times = self.times();
-        times.ran.elapsed() > STALL || Instant::now() < times.doubts_until
+    /// Returns how long a job that arrives now may have waited for the member's task.
+    pub(super) fn pause(&self) -> Duration {
+        // A copy beats, because the caller is another task.
+        let mut pulse = self.times().pulse;
+        pulse.beat()
     }
 }

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use wiber_protocol::line::RecordDetails;
 
 use crate::{Group, WorkError};
@@ -19,6 +22,9 @@ const HURRIED_PAUSE: Duration = Duration::from_millis(500);
 
 /// Only the reply to an extension tells of a cancellation. So work that can be cancelled is extended at least this often.
 const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
+
+/// A node takes back a job that has not reached its worker after 2 s or more.
+const STALL: Duration = Duration::from_millis(1_500);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
 type Terms = (String, Duration, Duration);
@@ -89,13 +95,39 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Runs `work`, and meanwhile extends the record's deadline.
+    /// Makes sure that the record is still this member's. Call it just before the work begins, with the time that may have
+    /// passed since the delivery. If the record can have gone to another member in that time, this asks the cluster, and
+    /// waits through an outage.
+    ///
+    /// After an error, such as [`WorkError::ReceiptExpired`] or [`WorkError::Cancelled`], do not begin the work.
+    pub async fn confirm(&self, mut age: Duration) -> Result<(), WorkError> {
+        let mut patience = STALL.min(self.terms.borrow().1 * 3 / 4);
+        while age > patience {
+            let (receipt, asked) = (self.receipt(), Instant::now());
+            match Box::pin(self.group.extend(&receipt)).await {
+                // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+                Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),
+                Err(_) if receipt != self.receipt() => {}
+                Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
+                    tracing::debug!("cannot extend offset {} before its start: {reason}", self.name.0);
+                    sleep(HURRIED_PAUSE).await;
+                }
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `work`, and meanwhile extends the record's deadline. From log format 6 on, a cancelled job thus keeps its key and
+    /// its unique name.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
-        tokio::select! {
-            biased;
-            done = &mut work => done,
-            () = self.extend(Duration::MAX) => work.await,
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return done,
+                () = self.extend(Duration::MAX) => {}
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
 use wiber_protocol::{
     denial,
     line::{LineError, RecordDetails, RecordLine},
@@ -12,7 +12,7 @@ use wiber_protocol::{
 use super::ReplyError;
 use crate::{
     AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, MemberEvent, MemberHandle,
-    PublishError, Refusal,
+    PublishError, Refusal, group::pulse::Pulse,
 };
 
 /// Why [`Client::serve`] ended.
@@ -81,6 +81,7 @@ impl Client {
         let mut answers = FuturesUnordered::new();
         // The requests whose answers are being computed. In a new cluster, an offset can name another request.
         let mut computing = HashSet::new();
+        let mut pulse = Pulse::new();
         loop {
             let event = tokio::select! {
                 biased;
@@ -92,12 +93,36 @@ impl Client {
                 // Limit the concurrent answers here, too. After a reconnect, the node does not count the answers that
                 // are still being computed.
                 event = member.next_detailed(), if answers.len() < most => event,
+                () = pulse.due() => {
+                    pulse.beat();
+                    continue;
+                }
             };
             match event {
                 // The request was delivered again after a reconnect. Its answer is already being computed.
-                Some(Detailed::Record(request)) if !computing.insert(key_of(&request)) => {}
+                Some(Detailed::Record(request)) if computing.contains(&key_of(&request)) => {}
                 Some(Detailed::Record(request)) => {
-                    let (lease, body) = (handle.lease(&request), answer(request.line.clone()));
+                    let lease = handle.lease(&request);
+                    let confirmed = {
+                        let confirming = lease.as_ref().map(|lease| lease.confirm(pulse.beat()));
+                        let mut confirming = std::pin::pin!(OptionFuture::from(confirming));
+                        loop {
+                            tokio::select! {
+                                biased;
+                                confirmed = &mut confirming => break confirmed,
+                                Some((key, answered)) = answers.next() => {
+                                    answered?;
+                                    computing.remove(&key);
+                                }
+                            }
+                        }
+                    };
+                    if let Some(Err(lost)) = confirmed {
+                        tracing::debug!("offset {} is not answered: {lost}", request.offset);
+                        continue;
+                    }
+                    computing.insert(key_of(&request));
+                    let body = answer(request.line.clone());
                     answers.push(self.answer_one(&handle, request, extended(lease, body)));
                 }
                 Some(Detailed::Other(MemberEvent::Ended { reason })) => {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, cast
 
-from .errors import ResultMissing
+from .errors import ResultMissing, WiberError
 from .message import Message
 from .records import JobFields, Status, outcome_of
 from .threads import blocking, on_loop
@@ -49,12 +49,27 @@ class Child(Generic[T_co]):
         """The value that its handler has returned, or `None` if it has none."""
         return self._outcome() if self.state == "done" and not self.result_missing else None
 
-    def _outcome(self) -> T_co:
+    def _outcome(self, join: str | None = None) -> T_co:
         title = f"the child {self.position}" + (f" ({self.id} of {self.queue})" if self.id else "")
         if self.state not in ("done", "dead", "cancelled", "lost"):
             raise ResultMissing(f"{title} has not ended: it is {self.state}")
-        value, rebuild = outcome_of(title, self._fields), RESULT_LOADERS.get((self.queue, self.name))
+        try:
+            value = outcome_of(title, self._for_parent() if join else self._fields)
+        except WiberError as error:
+            error._is_final, error._join = bool(join), join
+            raise
+        rebuild = RESULT_LOADERS.get((self.queue, self.name))
         return cast(T_co, rebuild(value) if rebuild else value)
+
+    def _for_parent(self) -> JobFields:
+        """Returns its fields for the parent's error, whose first line is shown as the cause."""
+        if self.state == "dead":
+            # An older node does not name the cause.
+            lines = (self.error or "it has crashed, or was retried or purged").strip().split("\n")
+            named = [text for text in lines if text.split(":")[0].rpartition(".")[2] == self.error_kind]
+            return {**self._fields, "error": self._fields.get("error_cause") or (named or lines)[-1]}
+        advice = "from log format 6 on, a retry of the parent runs this child again"
+        return {**self._fields, "result_missing": self.result_missing and f"{self.result_missing}; {advice}"}
 
     def __repr__(self) -> str:
         return f"<Child {self.position} {self.state} id={self.id!r}>"
@@ -63,18 +78,23 @@ class Child(Generic[T_co]):
 class Children(Generic[T_co]):
     """Counts the children of a join by their ends. `for` and `async for` give each `Child`, in the parent's order."""
 
-    def __init__(self, counts: Mapping[str, int], read: Callable[[int], Coroutine[Any, Any, Any]]) -> None:
+    def __init__(
+        self, counts: Mapping[str, int], read: Callable[[int], Coroutine[Any, Any, Any]], awaited_in: str | None = None
+    ) -> None:
         self.total, self.open, self.done = counts["total"], counts["open"], counts["done"]
         self.dead, self.cancelled, self.lost = counts["dead"], counts["cancelled"], counts["lost"]
-        self._read = read
+        self._read, self._awaited_in = read, awaited_in
 
     def results(self) -> list[T_co]:
-        """Returns all results. Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing` if a child has none."""
-        return [child._outcome() for child in self]
+        """Returns all results. Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing` if a child has none.
+
+        A parent that lets this error pass is dead at once, and its retry also runs that child again.
+        """
+        return [child._outcome(self._awaited_in) for child in self]
 
     async def aresults(self) -> list[T_co]:
         """The `async` form of `results`."""
-        return [child._outcome() async for child in self]
+        return [child._outcome(self._awaited_in) async for child in self]
 
     def __len__(self) -> int:
         return self.total

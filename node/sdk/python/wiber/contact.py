@@ -9,7 +9,7 @@ from .message import GROUP, line
 #: For 5 ms after a confirmation, the node takes further jobs for confirmed.
 _CONFIRMED_SECONDS = 0.004
 #: The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second.
-_STALL_SECONDS = 1.5
+STALL_SECONDS = 1.5
 
 
 class Contact:
@@ -29,7 +29,7 @@ class Contact:
     def has_stalled(self) -> bool:
         """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one."""
         now = threads.now()
-        if now - self._ran > _STALL_SECONDS:
-            self._doubts_until = now + _STALL_SECONDS
+        if now - self._ran > STALL_SECONDS:
+            self._doubts_until = now + STALL_SECONDS
         self._ran = now
         return now < self._doubts_until

@@ -27,6 +27,10 @@ class WiberError(Exception):
 
     #: After `enqueue_many`, the first jobs, which were stored before the error.
     enqueued: Sequence[JobHandle] = ()
+    #: Whether a handler that lets it pass is dead, because another attempt would be in vain or would repeat a step.
+    _is_final = False
+    #: For the error of a child, the join that a retry of the parent must mend.
+    _join: str | None = None
 
 
 class Unavailable(WiberError):
@@ -133,6 +137,8 @@ class InvalidData(Reject):
 
 class TooLarge(Refused, Reject):
     """This call would overfill a finish or a step, and has added nothing. Uncaught, it makes the job dead at once."""
+
+    _is_final = True
 
 
 class Sleeping(BaseException):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from . import middleware, sentry, threads
@@ -38,9 +38,29 @@ _CRASHES = {
 class Failure(Exception):
     """A failed attempt that has been reported, as the cluster gets it."""
 
-    def __init__(self, text: str, kind: str | None, delay_ms: int | None, rejects: bool) -> None:
-        super().__init__(text, kind, delay_ms, rejects)
-        self.text, self.kind, self.delay_ms, self.rejects = text, kind, delay_ms, rejects
+    def __init__(self, text: str, kind: str | None, delay_ms: int | None, rejects: bool, join: str | None) -> None:
+        super().__init__(text, kind, delay_ms, rejects, join)
+        self.text, self.kind, self.delay_ms, self.rejects, self.join = text, kind, delay_ms, rejects, join
+
+
+def _own_causes(error: BaseException) -> Iterator[WiberError]:
+    """Gives the library's errors among this one, its causes, and the members of its groups."""
+    pending, seen = list[BaseException | None]([error]), set[int]()
+    while pending:
+        if (cause := pending.pop()) is None or id(cause) in seen:
+            continue
+        seen.add(id(cause))
+        pending.append(cause.__cause__)
+        if type(cause).__name__ in ("ExceptionGroup", "BaseExceptionGroup"):
+            pending += getattr(cause, "exceptions", ())
+        if isinstance(cause, WiberError):
+            yield cause
+
+
+def _is_final(error: BaseException) -> bool:
+    if isinstance(error, Reject | Retry):
+        return isinstance(error, Reject)
+    return any(cause._is_final for cause in _own_causes(error))
 
 
 def sendable(text: str) -> str:
@@ -83,7 +103,8 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
         sendable("".join(traceback.format_exception(error)).strip()),
         caller.worker._kind_of(job, error) or None,
         delay_ms(error, job.topic) if isinstance(error, Retry) else None,
-        isinstance(error, Reject),
+        _is_final(error),
+        next((cause._join for cause in _own_causes(error) if cause._join), None),
     )
     context = ended.context.copy() if ended.context else caller.fresh_context(job)
     if failure.rejects or job.is_last_attempt:

@@ -130,7 +130,7 @@ class JobHandle(Generic[T_co]):
         try:
             steered = await self._ask(" --cancel")
         except Denied as error:
-            # With the older verbs, `publish` and `subscribe` are enough to cancel anybody's delayed job.
+            # With the older verbs, `publish` and `subscribe` are enough to cancel a plain delayed message.
             try:
                 return await compat.cancel(self._client._cluster, copy.copy(self._job))
             except Denied:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .batch import Batch, Limits
 from .children import Children
-from .errors import Defer, Seconds, TimedOut, WiberError, seconds
-from .message import JOB_NAME, JobOptions, Message, Options, Record
+from .errors import Defer, Reject, Seconds, TimedOut, WiberError, WorkerStopped, seconds
+from .message import JOB_NAME, JobOptions, Message, Options, Record, printable
 from .passage import CURRENT, Passage
 from .step_requests import Link
 from .steps import Join, Step, Wait, enclosing
@@ -37,6 +37,8 @@ class Job(Record):
     #: These two are made at their first use, so that a plain job pays nothing.
     _passage: Passage | None = None
     _finish: Batch | None = None
+    #: For each step that has run and waits for room, the job's error if the attempt is stopped meanwhile.
+    _unstored: dict[str, Reject] | None = None
 
     def __init__(self, fields: dict[str, Any]) -> None:
         super().__init__(fields)
@@ -183,7 +185,7 @@ class Job(Record):
 
     @property
     def _title(self) -> str:
-        return f"the job {self.id}{f' ({self.name})' if self.name else ''} of {self.topic}"
+        return printable(f"the job {self.id}{f' ({self.name})' if self.name else ''} of {self.topic}")
 
     def _add(self, message: Message) -> None:
         if step := enclosing(self):
@@ -214,6 +216,8 @@ class Job(Record):
         """Returns what a handler's error counts as. Of the reasons to stop it, only `max_run` is its own failure."""
         if not self.stopped:
             return error
+        if isinstance(self.stopped, TimedOut | WorkerStopped) and (unstored := [*(self._unstored or {}).values()]):
+            return unstored[0]
         return self.stopped if isinstance(self.stopped, TimedOut) else Defer(0)
 
 

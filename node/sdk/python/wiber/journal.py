@@ -6,8 +6,20 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from . import refusals
 from .cluster import Cluster, log, needs_upgrade, no_older_form
-from .errors import JobCancelled, JobLost, Refused, Reject, Sleeping, Unavailable, WiberError, WorkerStopped
+from .errors import (
+    JobCancelled,
+    JobLost,
+    OutcomeUnknown,
+    Refused,
+    Reject,
+    Sleeping,
+    Unavailable,
+    WiberError,
+    WorkerStopped,
+)
+from .exclusion import warn_of_dropped_successor
 from .message import GROUP, escaped, joined, line, needs_of
 from .notices import warn_once
 from .step_requests import Find, ReadChildren, Report, StepRequest, Write, WriteProgress
@@ -17,6 +29,8 @@ if TYPE_CHECKING:
 
 _MAX_STEPS = 1_000
 _PAUSE_SECONDS = 0.5
+#: A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts.
+_UNCLEAR_TRIES = 5
 
 
 def _progress_options(report: Report | None) -> dict[str, object]:
@@ -29,12 +43,13 @@ class Journal:
         #: The documents of the job's steps. That of a step that this run has written is `None` until it is read.
         self._steps: dict[Find, dict[str, Any] | None] = {}
         self._reading = asyncio.Lock()
+        self._unstored: dict[str, Reject] = {}
 
     async def serve(self, request: StepRequest) -> Any:
         if isinstance(request, Find):
             return await self._find(request)
         if isinstance(request, Write):
-            return await self._write(request)
+            return await (self._store if request.kind == "step" else self._write)(request)
         if isinstance(request, ReadChildren):
             return await self._read("CHILDREN", request.position, join=escaped(request.join, "a name"))
         return await self._write_progress(request)
@@ -69,6 +84,34 @@ class Journal:
         if page := await self._ask(lambda receipt: line(verb, self._job.topic, receipt=receipt, **options)):
             return page
         raise self._end(JobLost("the job was deleted while it ran"))
+
+    async def _store(self, write: Write) -> str:
+        """Stores a step whose function has run. No refusal may lead to another attempt, which would repeat it."""
+        job, messages, unclear = self._job, list(write.messages), 0
+        title = f"the step {write.name!r} of {job._title}"
+        job._unstored = self._unstored
+        await warn_of_dropped_successor(self._cluster, job, title, messages)
+        while True:
+            try:
+                answer = await self._write(write._replace(messages=messages))
+                self._unstored.pop(write.name, None)
+                return answer
+            except (Refused, Unavailable, OutcomeUnknown) as error:
+                if refusals.leave_out(title, messages, error):
+                    continue
+                text = f"{error}; the step {write.name!r} has run but is not stored, so a retry runs it again"
+                unclear += refusals.is_id_taken(error)
+                waits = unclear < _UNCLEAR_TRIES if refusals.is_id_taken(error) else refusals.lacks_room(error)
+                if not (waits or job.stopped):
+                    self._unstored.pop(write.name, None)
+                    error.args, error._is_final = (text,), True
+                    raise
+                if write.name not in self._unstored:
+                    log.warning("%s waits: %s", title, error)
+                self._unstored[write.name] = Reject(text)
+            if job.stopped:
+                raise job.stopped
+            await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write(self, write: Write) -> str:
         lease, (content_type, body) = self._lease, write.value or (None, b"")
@@ -106,6 +149,8 @@ class Journal:
                 )
                 return (await asking).document
             except Unavailable as error:
+                if write and write.kind == "step" and refusals.lacks_room(error):
+                    raise
                 if job.stopped or job.stopping:
                     raise self._end(WorkerStopped(f"the worker stops, and cannot reach the steps: {error}")) from None
                 if not has_waited:
@@ -115,7 +160,7 @@ class Journal:
             except Refused as error:
                 if error.code == "cancelled":
                     raise self._end(JobCancelled("the job was cancelled")) from None
-                if error.code != "receipt_expired":
+                if not refusals.ends_delivery(error, job.topic):
                     raise
                 if write and write.may_sleep and await self._has_slept(receipt):
                     return "sleeping"

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import math
 from typing import TYPE_CHECKING, Any
 
-from . import compat, threads
+from . import compat, refusals, threads
 from .attempt import Ended, Running
 from .cluster import Request, log
 from .connection import Connection
+from .contact import STALL_SECONDS
 from .errors import (
-    Conflict,
     Defer,
-    Denied,
     JobCancelled,
     JobLost,
     Refused,
@@ -40,7 +40,6 @@ _STOP_SECONDS = 5
 #: The same for a process, and after the grace time.
 _LAST_SECONDS = 1
 _NO_ROOM_SECONDS = 60
-_OVER = ("receipt_expired", "cancelled", "no_group")
 
 
 class Lease:
@@ -63,7 +62,8 @@ class Lease:
             job.is_last_attempt = job._fields["last"] = True
         #: It ends before any answer but a finish, because such an answer can bring the job back at once.
         self.takes_receipts = True
-        self._taken = threads.now()
+        #: The second is the last time at which the job was surely this worker's.
+        self._taken = self._confirmed = threads.now()
         self._extending: asyncio.Task[None] | None = None
         #: The handler's start, and the end of the wait for it, while it runs.
         self._running: tuple[float, asyncio.Future[None]] | None = None
@@ -82,9 +82,9 @@ class Lease:
         return await self._journal.serve(request)
 
     async def run(self, may_be_stale: bool) -> None:
+        if may_be_stale:
+            self._confirmed = -math.inf
         try:
-            if may_be_stale and await self._has_left():
-                return
             ended = await self._work()
             if isinstance(self.exit, Sleeping):
                 log.debug("%s sleeps", self._name)
@@ -94,7 +94,7 @@ class Lease:
                 if not self.exit:
                     await self._give_back(answer)
         except WiberError as error:
-            if not (isinstance(error, Refused) and error.code in _OVER):
+            if not refusals.ends_delivery(error, self.job.topic):
                 log.warning("%s may run again, because its answer may not be stored: %s", self._name, error)
         finally:
             self.takes_receipts, self.job._link, self._journal = False, None, None
@@ -114,18 +114,23 @@ class Lease:
             if self._running:
                 self._deadline = threads.spawn(self._limit(*self._running))
 
-    async def _has_left(self) -> bool:
-        """Returns whether the cluster has given the job back while it was on its way."""
-        receipt = self.receipt
-        try:
-            await self._cluster.ask(line("EXTEND", self.job.topic, GROUP, receipt=receipt))
-        except WiberError as error:
-            log.debug("cannot extend %s before its start: %s", self._name, error)
-            if isinstance(error, Refused) and error.code == "cancelled":
-                # The job keeps its key until it is answered.
-                self.job._stop(JobCancelled("the job was cancelled"))
-                return False
-            return isinstance(error, Refused) and error.code in _OVER and receipt == self.receipt
+    async def _may_start(self) -> bool:
+        """Asks the cluster if the job can have gone to another worker, on its way or while it waited for a place."""
+        job, patience = self.job, STALL_SECONDS
+        while not (self._stopping.is_set() or job.stopped):
+            receipt, asked = self.receipt, threads.now()
+            if asked - self._confirmed <= patience:
+                return True
+            try:
+                await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
+                # The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+                self._confirmed, patience = asked, 2 * patience
+            except WiberError as error:
+                log.debug("cannot extend %s before its start: %s", self._name, error)
+                if not refusals.ends_delivery(error, job.topic):
+                    await asyncio.sleep(_HURRIED_SECONDS)
+                elif receipt == self.receipt:
+                    break
         return False
 
     async def _work(self) -> Ended:
@@ -136,16 +141,18 @@ class Lease:
                     return Ended(error=Defer(0))
                 await self._await_handler(running)
             ended = running.ended.result() if running.ended.done() else await self._abandon(running)
+            if self.job._unstored and ended.error is None:
+                ended.error = self.job.stopped
             return Ended(error=await self._finish(ended.result)) if ended.error is None else ended
         except Exception as error:  # noqa: BLE001 - It becomes the job's error.
             return Ended(error=error)
 
     async def _start(self) -> Running | None:
         shift = self._shift
-        if self._stopping.is_set() or self.job.stopped:
-            return None
         if shift.pool:
-            return await shift.pool.call(shift.worker, self.job, self._stopping)
+            return await shift.pool.call(shift.worker, self.job, self._stopping, self._may_start)
+        if not await self._may_start():
+            return None
         if not (running := shift.caller.call(self.job)):
             log.error("the worker of %s stops, because the event loop of its handler is closed", shift.name)
             shift.stop(shift.worker.grace)
@@ -186,7 +193,7 @@ class Lease:
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):
-            await shift.keep_key(self, running.ended)
+            await shift.outwait(self, running.ended)
         return Ended(error=job.stopped, context=running.context)
 
     async def _extend(self) -> None:
@@ -208,9 +215,11 @@ class Lease:
                 except WiberError as error:
                     log.debug("cannot extend %s: %s", self._name, error)
                     if isinstance(error, Refused) and error.code == "cancelled":
-                        return job._stop(JobCancelled("the job was cancelled"))
+                        # Further extensions keep its key and its unique name until the handler has ended.
+                        job._stop(JobCancelled("the job was cancelled"))
+                        continue
                     # The next pause gives a new delivery the time to arrive.
-                    expired = receipt if isinstance(error, Refused) and error.code in _OVER else None
+                    expired = receipt if refusals.ends_delivery(error, job.topic) else None
 
     def _ending(self, result: Encoded | str | None, count: int) -> bytes:
         """Returns the command that ends the job, without the further messages that follow it."""
@@ -243,28 +252,23 @@ class Lease:
                 )
                 return None
             except WiberError as error:
-                code = error.code if isinstance(error, Refused) else "outage"
-                if code in _OVER and receipt == self.receipt:
+                is_over, is_outage = refusals.ends_delivery(error, job.topic), isinstance(error, Unavailable)
+                if is_over and receipt == self.receipt:
                     log.info("%s was ended before this answer, or belongs to another worker: %s", self._name, error)
                     return None
-                if code in _OVER or (older and older.drops_result(error)):
+                if is_over or (older and older.drops_result(error)) or refusals.leave_out(self._name, further, error):
                     continue
-                if isinstance(error, Conflict) and "mismatch" not in code and error.index is not None:
-                    if code == "id_conflict":
-                        log.warning("%s leaves out a message to %s: %s", self._name, further[error.index].topic, error)
-                    del further[error.index]
-                elif code.startswith(("too_large", "usage", "bad_")):
+                if refusals.is_hopeless(error):
                     return Reject(f"its messages were refused: {error}")
-                elif not (isinstance(error, Denied) or code.startswith(("outage", "topic_full", "too_many", "needs_"))):
+                if not (is_outage or refusals.lacks_room(error)):
                     return error
-                elif self._stopping.is_set() or (waits_since and threads.now() - waits_since > self.max_run):
+                if self._stopping.is_set() or (waits_since and threads.now() - waits_since > self.max_run):
                     log.warning("%s will run again, because its end cannot be stored: %s", self._name, error)
-                    return None if code == "outage" else Defer(_NO_ROOM_SECONDS)
-                else:
-                    if not waits_since:
-                        log.warning("the end of %s waits: %s", self._name, error)
-                    waits_since = waits_since or threads.now()
-                    await asyncio.sleep(_HURRIED_SECONDS)
+                    return None if is_outage else Defer(_NO_ROOM_SECONDS)
+                if not waits_since:
+                    log.warning("the end of %s waits: %s", self._name, error)
+                waits_since = waits_since or threads.now()
+                await asyncio.sleep(_HURRIED_SECONDS)
 
     async def _give_back(self, answer: Defer | Failure) -> None:
         queue, receipt, older = self.job.topic, self.receipt, None
@@ -275,12 +279,19 @@ class Lease:
             if self._rejects:
                 answer.rejects, answer.delay_ms = True, None
             about = {"error": escaped(answer.text, "an error"), "kind": escaped(answer.kind, "a kind")}
+            about["join"] = escaped(answer.join, "a name")
             command = line("FAIL", queue, receipt=receipt, **about, delay=answer.delay_ms, reject=answer.rejects)
             older = functools.partial(compat.failure, queue, receipt, answer.text, answer.rejects, answer.delay_ms)
         while True:
             try:
                 await self._cluster.ask(command, older=older)
                 return
+            except Refused as error:
+                # An older node does not know the option.
+                if not (error.code == "usage" and isinstance(answer, Failure) and answer.join):
+                    raise
+                answer.join = None
+                return await self._give_back(answer)
             except Unavailable:
                 if self._via.closed.done() or self._stopping.is_set():
                     raise

@@ -61,6 +61,11 @@ def label(text: object, what: str) -> str | None:
     return str(text)
 
 
+def printable(text: str) -> str:
+    """Escapes control characters, which another program can put into the name of a job."""
+    return text if text.isprintable() else "".join(of if of.isprintable() else repr(of)[1:-1] for of in text)
+
+
 def is_pattern(topic: str) -> bool:
     return not {"*", ">"}.isdisjoint(topic.split("."))
 

@@ -52,6 +52,8 @@ class Passage:
         self.calls: set[object] = set()
         #: The error of the last step or join that has failed.
         self.failure: BaseException | None = None
+        #: The kind of error of each step whose function has run and will run again.
+        self.failed: dict[str, str] = {}
         self._names: dict[str, object] = {}
         self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
         self._reported: Report | None = None
@@ -109,6 +111,15 @@ class Passage:
             text = "%s sleeps (%s), but its code has swallowed wiber.Sleeping and gone on; let that exception pass"
             logging.getLogger("wiber").error(text, self.job._title, self.exit, exc_info=error)
 
+    def warn_of_caught(self, sleeps_in: str) -> None:
+        while self.failed:
+            name, kind = self.failed.popitem()
+            text = (
+                "%s has caught the %s of its step %r, which will run again after the sleep in %r; "
+                "catch the error inside the step's function, and return the outcome"
+            )
+            logging.getLogger("wiber").warning(text, self.job._title, kind, name, sleeps_in)
+
     async def ask(self, request: StepRequest) -> Any:
         if self.exit:
             raise self.exit
@@ -149,6 +160,8 @@ class Passage:
                 # A sleep would hide the error, and might wait for what that step should have started.
                 if self.failure and self.failure is not earlier_failure:
                     raise RuntimeError(f"a step beside the {write.kind} {write.name!r} has failed") from self.failure
+                if write.may_sleep:
+                    self.warn_of_caught(write.name)
                 return await self.write(write)
             finally:
                 self._sleep_turn.release()

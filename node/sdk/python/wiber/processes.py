@@ -14,7 +14,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import threads
@@ -151,13 +151,15 @@ class Pool:
         for slot in (await asyncio.wait(self._slots))[0]:
             slot.result()
 
-    async def call(self, worker: Worker, job: Job, stopping: asyncio.Event) -> Running | None:
-        """Starts the job in the next idle child, unless the worker or the job is stopped before."""
+    async def call(
+        self, worker: Worker, job: Job, stopping: asyncio.Event, may_start: Callable[[], Awaitable[bool]]
+    ) -> Running | None:
+        """Starts the job in the next idle child, if it still `may_start` by then."""
         async with self._turn:
-            while not (self._idle or stopping.is_set()):
+            while (is_wanted := await may_start()) and not self._idle:
                 self._has_idle.clear()
                 await threads.first_of(self._has_idle.wait(), stopping.wait())
-        if stopping.is_set() or job.stopped:
+        if not is_wanted:
             return None
         child, running = self._idle.pop(0), Running()
         child.work, running.kill = (job, running), child.kill

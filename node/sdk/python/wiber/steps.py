@@ -51,6 +51,7 @@ class Step:
         self._batch = Batch(self.job._limits, self.title)
         #: Whether its function runs.
         self.is_open = False
+        self._began = 0.0
         self._storing: Future[Any] | None = None
 
     def add(self, *messages: Message) -> None:
@@ -62,6 +63,9 @@ class Step:
         if not (self._storing and self._storing.done() and not self._storing.exception()):
             advice = "use its handle after the step, or wait for it with job.join"
             raise RuntimeError(f"this job exists only when {self.title} is stored; {advice}")
+
+    def _may_be_stored(self) -> bool:
+        return bool(self._storing and not (self._storing.done() and self._storing.exception()))
 
     def run(self) -> Any:
         with self._begun():
@@ -89,11 +93,15 @@ class Step:
         passage, is_nested = self._passage, STEP.get(None) in self._passage.running
         with passage.claim(self._name, is_nested):
             passage.running.add(self)
+            passage.failed.pop(self._name, None)
             try:
                 yield
-            except Exception as error:
-                if not is_nested:
+            except BaseException as error:
+                if not is_nested and isinstance(error, Exception):
                     passage.failure = error
+                # A step that is cancelled during its commit is still stored.
+                if not is_nested and self._began and not self._may_be_stored():
+                    passage.failed[self._name] = type(error).__name__
                 raise
             finally:
                 if self._storing:
@@ -254,4 +262,8 @@ class Join(_Sleeper):
         return Write("join", self._name, options, messages=piece)
 
     def _children(self, stored: dict[str, Any]) -> Children:
-        return Children(stored["children"], lambda position: self._passage.ask(ReadChildren(self._name, position)))
+        return Children(
+            stored["children"],
+            lambda position: self._passage.ask(ReadChildren(self._name, position)),
+            self._name if self._waits else None,
+        )

@@ -14,7 +14,7 @@ from .attempt import Caller
 from .cluster import log
 from .errors import Seconds, UnknownTask, seconds
 from .job import CURRENT, Job
-from .message import label, refuse_others
+from .message import label, printable, refuse_others
 from .middleware import OnDead, checked_hook
 from .notices import warn_once
 from .shift import Shift
@@ -115,7 +115,7 @@ class Worker:
     def _route(self, job: Job) -> Any:
         if task := self._task_of(job):
             return task._run(job)
-        wanted = f"the task {job.name}" if job.name else "jobs without a name"
+        wanted = f"the task {printable(job.name)}" if job.name else "jobs without a name"
         raise UnknownTask(f"this worker does not know {wanted}, only {', '.join(self._tasks or ())}")
 
     @property

@@ -1,7 +1,8 @@
 /** The children of a join. They go to the cluster in pieces and come back in pages, so a million need little memory. */
 
 import { checkSize } from "./batch.js";
-import { ResultMissing } from "./errors.js";
+import { ResultMissing, WiberError } from "./errors.js";
+import { final } from "./finality.js";
 import { MAX_BATCH, Message } from "./message.js";
 import { type ChildCounts, type JobFields, type JobStatus, outcomeOf, readable } from "./records.js";
 import { PIECE_BYTES } from "./store.js";
@@ -29,7 +30,18 @@ export interface Child<Result = unknown> extends ChildFacts {
 }
 
 /** @internal A child in the line protocol. */
-export type ChildFields = ChildFacts & JobFields;
+export type ChildFields = ChildFacts & JobFields & { error_cause?: string };
+
+/** Returns a child's fields for the parent's error, whose first line is shown as the cause. */
+function forParent(child: ChildFields): JobFields {
+  const advice = "from log format 6 on, a retry of the parent runs this child again";
+  if (child.result_missing) return { ...child, result_missing: `${child.result_missing}; ${advice}` };
+  if (child.state !== "dead") return child;
+  // An older node does not name the cause.
+  const lines = (child.error || "it has crashed, or was retried or purged").trim().split("\n");
+  const named = lines.filter((text) => text.split(":")[0]?.split(".").at(-1) === child.error_kind);
+  return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
+}
 
 /** @internal Returns `null` for an unknown job or join. */
 export type ReadChildren = (query: {
@@ -48,12 +60,14 @@ export class Children<Result = unknown> implements ChildCounts {
   declare readonly lost: number;
   readonly #join: string;
   readonly #read: ReadChildren;
+  readonly #isAwaited: boolean;
 
   /** @internal */
-  constructor(join: string, counts: ChildCounts, read: ReadChildren) {
+  constructor(join: string, counts: ChildCounts, read: ReadChildren, isAwaited = false) {
     Object.assign(this, counts);
     this.#join = join;
     this.#read = read;
+    this.#isAwaited = isAwaited;
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Child<Result>, void> {
@@ -66,13 +80,22 @@ export class Children<Result = unknown> implements ChildCounts {
     }
   }
 
-  /** Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. */
+  /**
+   * Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`.
+   * A parent that lets this error pass is dead at once, and its retry also runs that child again.
+   */
   async results(): Promise<Result[]> {
     const results: Result[] = [];
-    for await (const page of this.#pages())
-      for (const child of page)
-        results.push(outcomeOf(`the child ${child.position} of ${this.#join}`, child) as Result);
+    for await (const page of this.#pages()) for (const child of page) results.push(this.#outcome(child) as Result);
     return results;
+  }
+
+  #outcome(child: ChildFields): unknown {
+    try {
+      return outcomeOf(`the child ${child.position} of ${this.#join}`, this.#isAwaited ? forParent(child) : child);
+    } catch (error) {
+      throw this.#isAwaited && error instanceof WiberError ? final(error, this.#join) : error;
+    }
   }
 
   async *#pages(): AsyncGenerator<ChildFields[]> {

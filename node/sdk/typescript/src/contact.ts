@@ -7,7 +7,7 @@ import { GROUP, line } from "./line.js";
 /** For 5 ms after a confirmation, the node takes further jobs for confirmed. */
 const CONFIRMED_MS = 4;
 /** The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second. */
-const STALL_MS = 1_500;
+export const STALL_MS = 1_500;
 
 export class Contact {
   #confirmedMs = Number.NEGATIVE_INFINITY;

@@ -111,7 +111,7 @@ export class JobHandle<Result = unknown> {
       return Boolean(steered?.count) || steered?.state === "cancelled";
     } catch (error) {
       if (codeOf(error) !== "forbidden") throw error;
-      // With the older verbs, `publish` and `subscribe` are enough to cancel anybody's delayed job.
+      // With the older verbs, `publish` and `subscribe` are enough to cancel a plain delayed message.
       return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
         throw codeOf(other) === "forbidden" ? error : other;
       });

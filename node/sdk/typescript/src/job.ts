@@ -2,6 +2,7 @@
 
 import type { Children, ChildSource } from "./children.js";
 import type { JsonResult } from "./json.js";
+import { printable } from "./log.js";
 import { type Fields, JOB_NAME, type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
 import { progressFrom } from "./progress.js";
 import { Queue } from "./queue.js";
@@ -128,5 +129,5 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
 
 /** @internal Names a job in the log. */
 export function titleOf({ id, name, topic }: Job): string {
-  return `the job ${id}${name ? ` (${name})` : ""} of ${topic}`;
+  return printable(`the job ${id}${name ? ` (${name})` : ""} of ${topic}`);
 }

@@ -5,12 +5,12 @@ import { performance } from "./builtins.js";
 import type { Asking, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
+import { STALL_MS } from "./contact.js";
 import { inFreshContext } from "./context.js";
 import { reportDeath } from "./deaths.js";
 import { described } from "./describe.js";
 import { ending, resultOf } from "./ending.js";
 import {
-  Conflict,
   codeOf,
   Defer,
   JobCancelled,
@@ -19,16 +19,18 @@ import {
   Retry,
   Sleeping,
   TimedOut,
-  TooLarge,
   Unavailable,
   WiberError,
   WorkerStopped,
 } from "./errors.js";
+import { excludesOthers } from "./exclusion.js";
+import { finalityOf } from "./finality.js";
 import { Job, type Run, titleOf } from "./job.js";
 import { escaped, GROUP, line } from "./line.js";
 import { log } from "./log.js";
 import { allReady, type Fields, JOB_NAME, joined, MAX_BATCH, type Message, RESULT_TTL } from "./message.js";
 import { aroundAttempt, type DeadHook } from "./middleware.js";
+import { endsDelivery, isHopeless, lacksRoom, leaveOut } from "./refusals.js";
 import type { Route } from "./routes.js";
 import { Stepping } from "./stepping.js";
 import { Steps } from "./steps.js";
@@ -41,7 +43,6 @@ const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
 const STOP_MS = 5_000;
 const NO_ROOM_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
-const OVER = ["receipt_expired", "cancelled", "no_group"];
 
 /** What a lease needs of its worker. */
 export interface Shift {
@@ -53,6 +54,8 @@ export interface Shift {
   maxDeliveries: number | undefined;
   maxMessageBytes: number;
   places: Places;
+  /** Gives the place of a handler that cannot be stopped to the next job. The worker's end calls `giveUp`. */
+  replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
   /** The grace time is over, and the handlers have had their moment to end. */
   abandoning: Latch;
@@ -69,6 +72,8 @@ export class Lease implements Run {
   readonly ended = new Latch();
   readonly #takenMs = performance.now();
   #isWatched = false;
+  /** Whether the handler has ignored `maxRunMs`, and keeps its job without a place. */
+  #isStuck = false;
   /** It exists while the handler runs. */
   #running: { startedMs: number; end(ended: Ended): void } | undefined;
   #cancelDeadline: (() => void) | undefined;
@@ -156,27 +161,29 @@ export class Lease implements Run {
     this.shift.abandoning.listen(() => this.#running?.end({ error: this.stopReason }));
   }
 
-  /** Returns whether the cluster has given the job back while it was on its way. */
-  async #hasLeft(): Promise<boolean> {
-    const { receipt, topic } = this.delivery;
-    try {
-      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.givingUp });
-      return false;
-    } catch (error) {
-      log.info(`cannot extend ${this.title} before its start: ${error}`);
-      if (codeOf(error) !== "cancelled") return OVER.includes(codeOf(error)) && receipt === this.delivery.receipt;
-      // The job keeps its key until it is answered.
-      this.abort(new JobCancelled("the job was cancelled"));
-      return false;
-    }
-  }
-
   start(mayBeStale: boolean): void {
-    if (mayBeStale) return void this.#hasLeft().then((hasLeft) => (hasLeft ? this.#end() : this.start(false)));
-    const begin = () => void inFreshContext(() => inConsumerSpan(this.#job, () => this.#attempt()));
+    const begin = () => void this.#begin(mayBeStale ? Number.NEGATIVE_INFINITY : this.#takenMs);
     const turn = this.shift.places.take();
     if (turn) void turn.then(begin);
     else begin();
+  }
+
+  /** First asks the cluster if the job can have gone to another worker, on its way or while it waited for a place. */
+  async #begin(knownMs: number): Promise<void> {
+    let [confirmedMs, patienceMs] = [knownMs, STALL_MS];
+    while (performance.now() - confirmedMs > patienceMs && !(this.stopping || this.stopReason)) {
+      const [{ receipt, topic }, askedMs] = [this.delivery, performance.now()];
+      try {
+        await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
+        // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+        [confirmedMs, patienceMs] = [askedMs, 2 * patienceMs];
+      } catch (error) {
+        log.info(`cannot extend ${this.title} before its start: ${error}`);
+        if (!endsDelivery(error, topic)) await sleep(HURRIED_MS);
+        else if (receipt === this.delivery.receipt) this.abort(new JobLost("the job is no longer this worker's"));
+      }
+    }
+    void inFreshContext(() => inConsumerSpan(this.#job, () => this.#attempt()));
   }
 
   #end(): void {
@@ -191,24 +198,31 @@ export class Lease implements Run {
       const ended = await this.#call();
       this.#running = undefined;
       this.#cancelDeadline?.();
-      this.shift.places.leave();
+      if (!this.#isStuck) this.shift.places.leave();
       const store = this.#steps?.store;
       store?.reporter.ended.set();
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
-      if (store?.over) failure = { error: store.over };
+      if (store?.over || this.#isStuck) failure = { error: store?.over ?? this.stopReason };
       else failure = "value" in ended ? await this.#finish(ended.value) : ended;
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
-        failure = { error: this.stopReason instanceof TimedOut ? this.stopReason : new Defer(0) };
+        failure = { error: this.#verdictOn(this.stopReason) };
       }
       if (failure) await this.#giveBack(failure.error);
     } catch (error) {
-      if (!OVER.includes(codeOf(error)))
+      if (!endsDelivery(error, this.delivery.topic))
         log.warn(`${this.title} may run again, because its answer may not be stored: ${error}`);
     } finally {
       this.#end();
     }
     return failure;
+  }
+
+  /** Returns what a stop counts as. Only `maxRunMs` is the handler's own failure. */
+  #verdictOn(reason: Error): Error {
+    const [unstored] = this.#steps?.store.unstored.values() ?? [];
+    if (reason instanceof TimedOut) return unstored ?? reason;
+    return (reason instanceof WorkerStopped && unstored) || new Defer(0);
   }
 
   async #reportLeaving(reason: unknown, ended: Ended): Promise<Failure | undefined> {
@@ -239,8 +253,18 @@ export class Lease implements Run {
     if (!running) return;
     this.#cancelDeadline = after(Math.max(Math.ceil(running.startedMs + maxRunMs - performance.now()), 0), () => {
       this.abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
-      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.stopReason }));
+      this.#cancelDeadline = after(STOP_MS, () => void this.#abandon());
     });
+  }
+
+  /** Gives up a handler that ignores its signal, unless the next job of its key or unique name would run beside it. */
+  async #abandon(): Promise<void> {
+    const { cluster, stopping } = this.shift;
+    const end = () => this.#running?.end({ error: this.stopReason });
+    if (!((await excludesOthers(cluster.until(stopping), this.delivery)) && this.#running)) return end();
+    log.error(`${this.title} ignores job.signal, and keeps its key or unique name until it or its worker ends`);
+    this.#isStuck = true;
+    this.shift.replace(this.ended, end);
   }
 
   #call(): Promise<Ended> {
@@ -284,9 +308,10 @@ export class Lease implements Run {
           ).document();
           pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
         } catch (error) {
-          if (codeOf(error) === "cancelled") return this.abort(new JobCancelled("the job was cancelled"));
+          // Further extensions keep its key and its unique name until the handler has ended.
+          if (codeOf(error) === "cancelled") this.abort(new JobCancelled("the job was cancelled"));
           // The next pause gives a new delivery the time to arrive.
-          if (OVER.includes(codeOf(error))) expired = receipt;
+          else if (endsDelivery(error, topic)) expired = receipt;
           else log.info(`cannot extend ${this.title}: ${error}`);
         }
       }
@@ -295,16 +320,15 @@ export class Lease implements Run {
 
   /** Ends the job together with its messages. Returns an error if the job must be given back instead. */
   async #finish(value: unknown): Promise<Failure | undefined> {
-    const further = this.#batch?.messages ?? [];
     try {
-      if (further.length > 0) await allReady(further);
+      if (this.#batch) await allReady(this.#batch.messages);
     } catch (error) {
       return { error };
     }
     const result = resultOf(this.#job, this.#route.isTask, value);
     let older: compat.Finish | undefined;
     for (let waitsSince = 0; ; ) {
-      const { receipt } = this.delivery;
+      const [{ receipt, topic }, further] = [this.delivery, this.#batch?.messages ?? []];
       try {
         const parts = further.map((of) => of.encode(of.id));
         await this.shift.cluster.ask(joined(ending(this.delivery, result, further.length), parts), {
@@ -320,34 +344,29 @@ export class Lease implements Run {
         return undefined;
       } catch (error) {
         const [code, text] = [codeOf(error) || "outage", (error as Error).message];
-        const isOver = OVER.includes(code);
+        const isOver = endsDelivery(error, topic);
         if (isOver && receipt === this.delivery.receipt) {
           log.info(`${this.title} was ended before this answer, or belongs to another worker: ${text}`);
           return undefined;
         }
         if (isOver || older?.dropsResult(error as Error)) continue;
-        if (error instanceof Conflict && !code.endsWith("mismatch") && error.index !== undefined) {
-          const [known] = further.splice(error.index, 1);
-          if (code === "id_conflict") log.warn(`${this.title} leaves out a message to ${known?.topic}: ${text}`);
-        } else if (/^(too_large|usage|bad_)/.test(code)) {
-          return { error: new Reject(`its messages were refused: ${text}`) };
-        } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many|needs_)/.test(code)) {
-          return { error };
-        } else if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
+        if (leaveOut(this.title, this.#batch?.parts ?? [], error)) continue;
+        if (isHopeless(error)) return { error: new Reject(`its messages were refused: ${text}`) };
+        if (code !== "outage" && !lacksRoom(error)) return { error };
+        if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
           log.warn(`${this.title} will run again, because its end cannot be stored: ${text}`);
           return code === "outage" ? undefined : { error: new Defer(NO_ROOM_MS) };
-        } else {
-          if (!waitsSince) log.warn(`the end of ${this.title} waits: ${text}`);
-          waitsSince ||= performance.now();
-          await sleep(HURRIED_MS);
         }
+        if (!waitsSince) log.warn(`the end of ${this.title} waits: ${text}`);
+        waitsSince ||= performance.now();
+        await sleep(HURRIED_MS);
       }
     }
   }
 
   async #giveBack(error: unknown): Promise<void> {
     const { attempt, topic } = this.#job;
-    const isFinal = error instanceof Reject || error instanceof TooLarge;
+    const { isFinal, join } = finalityOf(error);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
     // The job is still held, so if the process dies in a hook, the job is reported again.
     if (isDead) await reportDeath(this.shift, this.#job, error);
@@ -357,19 +376,27 @@ export class Lease implements Run {
     if (delay !== wishedMs) log.warn(`${this.title} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
     const [{ delivery }, asking] = [this, { until: this.shift.givingUp } as Asking];
     const { receipt } = delivery;
-    let command: string;
     if (error instanceof Defer) {
-      command = line(["DEFER", topic, GROUP], { receipt, delay, scope: error.scope.replace("queue", "group") });
-    } else {
-      const [text, kind] = described(error);
-      const isOverTaskLimit = isDead && !delivery.last && this.#route.maxDeliveries !== undefined;
-      const reject = isFinal || isOverTaskLimit;
-      if (!isDead) log.warn(`${this.title} has failed in attempt ${attempt}: ${text}`);
-      const about = { error: escaped(text, "an error"), kind: escaped(kind, "a kind") };
-      command = line(["FAIL", topic], { receipt, ...about, delay, reject });
-      asking.older = () => compat.failure(delivery, text, reject, delay);
+      const scope = error.scope.replace("queue", "group");
+      return this.#answer(line(["DEFER", topic, GROUP], { receipt, delay, scope }), asking);
     }
-    // The node would hold a job without an answer for `maxRunMs`.
+    const [text, kind] = described(error);
+    const isOverTaskLimit = isDead && !delivery.last && this.#route.maxDeliveries !== undefined;
+    const reject = isFinal || isOverTaskLimit;
+    if (!isDead) log.warn(`${this.title} has failed in attempt ${attempt}: ${text}`);
+    const options = { receipt, error: escaped(text, "an error"), kind: escaped(kind, "a kind"), delay, reject };
+    asking.older = () => compat.failure(delivery, text, reject, delay);
+    try {
+      await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
+    } catch (refusal) {
+      // An older node does not know the option.
+      if (!(join && codeOf(refusal) === "usage")) throw refusal;
+      await this.#answer(line(["FAIL", topic], options), asking);
+    }
+  }
+
+  /** Repeats an answer through an outage, because the node would hold a job without one for `maxRunMs`. */
+  async #answer(command: string, asking: Asking): Promise<void> {
     for (;;) {
       try {
         return void (await this.shift.cluster.ask(command, asking));

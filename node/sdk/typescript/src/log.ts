@@ -27,6 +27,11 @@ export function setLogger(replacement: Logger): void {
   current.logger = replacement;
 }
 
+/** @internal Escapes control characters, which another program can put into the name of a job. */
+export function printable(text: string): string {
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (found) => `\\u{${found.codePointAt(0)?.toString(16)}}`);
+}
+
 function write(level: keyof Logger, text: string): void {
   const { logger } = current;
   try {

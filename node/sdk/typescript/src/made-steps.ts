@@ -23,6 +23,7 @@ function endOf(outcome: unknown): Partial<ChildFields> {
 }
 
 export class MadeSteps implements StepStore {
+  readonly title = "the job";
   readonly maxMessageBytes = USUAL_MESSAGE_BYTES;
   readonly failingMs = 0;
   over: Error | undefined;

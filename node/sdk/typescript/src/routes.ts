@@ -2,6 +2,7 @@
 
 import { UnknownTask } from "./errors.js";
 import type { Job } from "./job.js";
+import { printable } from "./log.js";
 import type { DeadHook } from "./middleware.js";
 import type { ScheduleOptions } from "./schedules.js";
 import type { AnyTask } from "./task.js";
@@ -44,7 +45,7 @@ export function routesOf(queue: string, work: unknown): [named: Map<string, Rout
     named.set(task.name, task.route);
   }
   const handler = ({ name }: Job) => {
-    const problem = name === undefined ? "the job has no name" : `this worker has no task ${name}`;
+    const problem = name === undefined ? "the job has no name" : `this worker has no task ${printable(name)}`;
     throw new UnknownTask(`${problem}; the worker's tasks are ${[...named.keys()].join(", ")}`);
   };
   return [named, { handler, isTask: true }];

@@ -8,24 +8,41 @@ import type { Part } from "./batch.js";
 import type { ReadChildren } from "./children.js";
 import { type Cluster, NO_OLDER_FORM, needsUpgrade } from "./cluster.js";
 import { NodeFailed } from "./connection.js";
-import { codeOf, JobCancelled, JobLost, Refused, Sleeping, Unavailable, WiberError, WorkerStopped } from "./errors.js";
+import {
+  codeOf,
+  JobCancelled,
+  JobLost,
+  Refused,
+  Reject,
+  Sleeping,
+  Unavailable,
+  WiberError,
+  WorkerStopped,
+} from "./errors.js";
+import { warnOfDroppedSuccessor } from "./exclusion.js";
+import { final } from "./finality.js";
 import type { Lease, Shift } from "./lease.js";
 import { GROUP, line, option, required } from "./line.js";
 import { log } from "./log.js";
 import { type Encoded, framed, joined } from "./message.js";
 import { Reporter } from "./progress.js";
 import { allSteps, type JobProgress, type ListedStep, type StepFields } from "./records.js";
+import { endsDelivery, isIdTaken, lacksRoom, leaveOut } from "./refusals.js";
 import { keyOf, type Piece, type StepStore } from "./steps.js";
 import { sleep } from "./time.js";
 
 /** The pause between two attempts, which also gives a new delivery the time to arrive. */
 const PAUSE_MS = 500;
+/** A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts. */
+const UNCLEAR_TRIES = 5;
 
 export class Stepping implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
   /** Whether the cluster has ended the delivery, so that the worker must not answer it. */
   isAnswered = false;
+  /** For each step that has run and waits for room, the job's error if the attempt is stopped meanwhile. */
+  readonly unstored = new Map<string, Reject>();
   readonly reporter = new Reporter((options) => this.#send(options));
   #loaded: { receipt: string; steps: Promise<Map<string, StepFields>> } | undefined;
 
@@ -33,6 +50,10 @@ export class Stepping implements StepStore {
     private readonly shift: Shift,
     private readonly lease: Lease,
   ) {}
+
+  get title(): string {
+    return this.lease.title;
+  }
 
   get maxMessageBytes(): number {
     return this.shift.maxMessageBytes;
@@ -68,8 +89,38 @@ export class Stepping implements StepStore {
   }
 
   async save(name: string, [type, body]: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined> {
-    const answer = await this.#write(` --name ${required(name, "a name")} --type ${type} --ran ${ranMs}`, parts, body);
+    const answer = await this.#store(
+      name,
+      ` --name ${required(name, "a name")} --type ${type} --ran ${ranMs}`,
+      parts,
+      body,
+    );
+    this.unstored.delete(name);
     return answer === "known" ? this.#outcome("step", name) : undefined;
+  }
+
+  /** Stores a step whose function has run. No refusal may lead to another attempt, which would repeat it. */
+  async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
+    const [{ lease, shift }, title] = [this, `the step ${name} of ${this.title}`];
+    await warnOfDroppedSuccessor(shift.cluster.until(shift.givingUp), lease.delivery, title, parts);
+    for (let unclear = 0; ; ) {
+      try {
+        return await this.#write(options, parts, body);
+      } catch (error) {
+        if (error === this.over || !(error instanceof WiberError)) throw error;
+        if (leaveOut(title, parts, error)) continue;
+        const message = `${error.message}; the step ${name} has run but is not stored, so a retry runs it again`;
+        const waits = isIdTaken(error) ? ++unclear < UNCLEAR_TRIES : lacksRoom(error);
+        if (!(waits || lease.stopReason)) {
+          this.unstored.delete(name);
+          throw final(Object.assign(error, { message }));
+        }
+        if (!this.unstored.has(name)) log.warn(`${title} waits: ${error.message}`);
+        this.unstored.set(name, new Reject(message));
+      }
+      this.check();
+      await sleep(PAUSE_MS);
+    }
   }
 
   async wait(name: string, timeoutMs: number | undefined): Promise<StepFields> {
@@ -136,7 +187,7 @@ export class Stepping implements StepStore {
         if (answer !== "rejected") throw error;
         throw this.#leave(new Refused("other_children: a join has listed other children than in an earlier run"));
       }
-    });
+    }, body !== undefined);
   }
 
   async #send(options: string, parts: Part[] = [], body: Encoded[1] = ""): Promise<string> {
@@ -150,7 +201,7 @@ export class Stepping implements StepStore {
   }
 
   /** Repeats a request through outages and new deliveries. Throws its refusal, or the reason why the run is over. */
-  async #repeat<T>(request: () => Promise<T>): Promise<T> {
+  async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {
       // A step that has run is still stored after its handler was told to stop.
@@ -160,11 +211,12 @@ export class Stepping implements StepStore {
         return await request();
       } catch (error) {
         if (codeOf(error) === "cancelled") throw this.#stop(new JobCancelled("the job was cancelled"));
-        if (["receipt_expired", "no_group"].includes(codeOf(error))) {
+        if (endsDelivery(error, lease.delivery.topic)) {
           if (lease.takesReceipts && receipt === lease.delivery.receipt) await sleep(PAUSE_MS);
           if (receipt !== lease.delivery.receipt) continue;
           throw this.#stop(new JobLost("the job is no longer this worker's, and may run elsewhere"));
         }
+        if (throwsFullDisk && lacksRoom(error)) throw error;
         if (!(error instanceof Unavailable || error instanceof NodeFailed)) throw error;
         if (!hasWarned) log.warn(`a step of ${lease.title} waits for the cluster: ${error.message}`);
         hasWarned = true;

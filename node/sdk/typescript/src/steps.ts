@@ -32,6 +32,8 @@ export interface Piece {
 
 /** Keeps the steps of a job: in a cluster, or in memory for a test. `wait` and `list` can throw `Sleeping`. */
 export interface StepStore {
+  /** Names the job in the log. */
+  readonly title: string;
   readonly maxMessageBytes: number;
   /** After a step beside a wait has failed, the handler has this long to fail, too. Then the job sleeps. */
   readonly failingMs: number;
@@ -67,6 +69,8 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #handlerFailed = new Latch();
   /** The calls that have failed beside another one. Their errors may be on their way out of the handler. */
   readonly #failing = new Set<string>();
+  /** The steps whose functions have run and will run again. */
+  readonly #failed = new Set<string>();
   /** The calls after the run was over. */
   lateCalls = 0;
 
@@ -102,6 +106,7 @@ export class Steps<Store extends StepStore = StepStore> {
         } catch (error) {
           for (const inner of scope.names) this.#names.delete(inner);
           all.delete(keyOf("step", name));
+          if (!scope.outer) this.#failed.add(name);
           throw error;
         }
       });
@@ -132,7 +137,7 @@ export class Steps<Store extends StepStore = StepStore> {
       const read = this.store.children(name);
       const counts = stored?.children ?? (await read({ limit: 1 }))?.counts;
       if (!counts) throw new WiberError(`the cluster no longer has the join ${name}`);
-      return new Children(name, counts, read);
+      return new Children(name, counts, read, wait);
     });
     return wait ? this.#outsideSteps(`the join ${given}`, call) : call;
   }
@@ -207,6 +212,7 @@ export class Steps<Store extends StepStore = StepStore> {
       this.#names.add(name);
       this.#failures.delete(given);
       this.#failing.delete(name);
+      this.#failed.delete(name);
       try {
         const [all, key] = [await this.store.load(), keyOf(kind, name)];
         if (!all.has(key) && all.size >= MAX_STEPS)
@@ -256,6 +262,12 @@ export class Steps<Store extends StepStore = StepStore> {
       this.#failing.clear();
     } while (this.#working.size > 0 || this.#deciding);
     this.#check();
+    for (const step of this.#failed)
+      log.warn(
+        `${this.store.title} has caught the error of its step ${step}, which will run again after the sleep in ${name}; ` +
+          "catch the error inside the step's function, and return the outcome",
+      );
+    this.#failed.clear();
     const deciding = request().finally(() => {
       this.#deciding = undefined;
     });

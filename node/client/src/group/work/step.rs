@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
     job::{JobProgress, Stepped},
-    job_op::{Piece, StepAction},
+    job_op::{Piece, StepAction, split_message_number},
     jobs::QUEUE_GROUP,
     line::{JobReply, JobWrite, MAX_BATCH_RECORDS, Reply, StepCommand, WorkRefusal},
     record::LARGEST_BODY_BYTES,
@@ -177,7 +177,8 @@ impl Group {
     /// the job's next delivery. [`Stepped::Known`] can also stem from an attempt of this call whose reply was lost.
     ///
     /// After [`WorkError::Unknown`], repeat the call. [`WorkError::ReceiptExpired`], [`WorkError::Cancelled`] and
-    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays current.
+    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays current. So keep the value,
+    /// and send the step again: when there is room, or without the message that the error names.
     pub async fn step(&self, receipt: &str, step: &Step) -> Result<Stepped, WorkError> {
         let command = step.encode(self.queue_with_steps()?, receipt)?;
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
@@ -227,15 +228,17 @@ impl Group {
         if let Some(JobReply::Step(stepped)) = JobReply::parse(line) {
             return Outcome::Done(Ok(stepped));
         }
+        let (whole, (line, number)) = (line, split_message_number(line));
         if WorkRefusal::parse(line).is_some() || self.is_missing(line) || line.starts_with("ERR cannot_read")
         {
-            return self.judge_refusal(line, false);
+            return self.judge_refusal(whole, false);
         }
         let mut messages = step.messages.iter();
         let (id, index) = match Reply::parse(line) {
-            Some(Reply::IdConflict { id } | Reply::IdExpired { id }) => {
-                (id, messages.position(|part| part.id.as_deref() == Some(id)))
-            }
+            Some(Reply::IdConflict { id } | Reply::IdExpired { id }) => (
+                id,
+                number.or_else(|| messages.position(|part| part.id.as_deref() == Some(id))),
+            ),
             Some(Reply::NoSuchGroup { topic, .. }) => (
                 "",
                 messages.position(|part| part.job.is_some() && part.topic == topic),

@@ -7,7 +7,10 @@ mod handler;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::{Semaphore, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     jobs::{Declarer, QueueChanges},
@@ -18,7 +21,7 @@ pub use self::handler::{JobError, JobResults};
 use super::{Group, GroupSetup, WorkError, millis};
 use crate::{
     Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
-    group::{holding::Holding, member::WorkerTerms},
+    group::{holding::Holding, member::WorkerTerms, pulse::Pulse},
 };
 
 /// How long a job may run by default: one hour.
@@ -63,6 +66,8 @@ pub struct Worker {
     has_own_backoff: bool,
     /// It is cancelled when the worker takes no further jobs.
     drain: CancellationToken,
+    /// Each job whose handler cannot be stopped has a receiver. A stopping worker gives them up when no other job is left.
+    stuck: watch::Sender<()>,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
 
@@ -84,6 +89,7 @@ impl Group {
             max_run: DEFAULT_MAX_RUN,
             has_own_backoff: false,
             drain: CancellationToken::new(),
+            stuck: watch::Sender::new(()),
             report: Arc::new(log),
         }
     }
@@ -193,7 +199,7 @@ impl Worker {
         let mut member = client.join_as(topic, name, options, Some(terms))?;
         // After a lost connection, the new node does not count the jobs that still run.
         let (handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
-        let mut jobs = FuturesUnordered::new();
+        let (mut jobs, mut pulse) = (FuturesUnordered::new(), Pulse::new());
         loop {
             let event = tokio::select! {
                 biased;
@@ -203,15 +209,24 @@ impl Worker {
                 }
                 Some(()) = jobs.next() => continue,
                 event = member.next_detailed() => event,
+                () = pulse.due() => {
+                    pulse.beat();
+                    if drain.is_cancelled() && jobs.len() == self.stuck.receiver_count() {
+                        self.stuck.send_replace(());
+                    }
+                    continue;
+                }
                 () = std::future::ready(()), if drain.is_cancelled() && jobs.is_empty() => return Ok(()),
             };
             match event.ok_or(WorkError::NoSuchGroup)? {
                 Detailed::Record(job) => {
-                    let may_be_stale = holding.as_ref().is_some_and(Holding::has_stalled);
+                    let pause = holding
+                        .iter()
+                        .map(Holding::pause)
+                        .fold(pulse.beat(), Duration::max);
+                    let arrival = (Instant::now(), pause);
                     let lease = handle.lease(&job);
-                    jobs.extend(
-                        lease.map(|lease| self.run_job(&handler, &places, lease, *job, may_be_stale)),
-                    );
+                    jobs.extend(lease.map(|lease| self.run_job(&handler, &places, lease, *job, arrival)));
                 }
                 Detailed::Other(event) => self.pass_on(event)?,
                 Detailed::Live => {}

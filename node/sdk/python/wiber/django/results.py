@@ -17,6 +17,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from ..errors import InvalidData, UnknownTask
+from ..message import printable
 
 AnyTask: TypeAlias = "Task[..., Any]"
 AnyResult: TypeAlias = "TaskResult[..., Any]"
@@ -42,7 +43,8 @@ def find_task(name: str | None) -> AnyTask:
         except ModuleNotFoundError as error:
             if not f"{module}.".startswith(f"{error.name}."):
                 raise
-    raise UnknownTask(f"this program has no task {name}; define it in the tasks.py of an installed application")
+    advice = "define it in the tasks.py of an installed application"
+    raise UnknownTask(f"this program has no task {printable(str(name))}; {advice}")
 
 
 def data_of(task: AnyTask, args: Iterable[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,14 +7,19 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
-use wiber_protocol::work::{DEFAULT_BACKOFF_MS, backoff_after};
+use wiber_protocol::{
+    job_op::serial_at,
+    work::{DEFAULT_BACKOFF_MS, Order, backoff_after},
+};
 
 use super::{
     Worker, WorkerEvent,
     finish::Finish,
     handler::{JobError, JobResults, Then},
 };
-use crate::{JobFailure, Lease, Publish, RecordDetails, WorkError, group::work::obstacle::Obstacle};
+use crate::{
+    JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::work::obstacle::Obstacle,
+};
 
 /// The pause before an answer that was not stored is sent again.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);
@@ -34,14 +39,14 @@ enum Ending {
 }
 
 impl Worker {
-    /// With `may_be_stale`, the node may have given the job to another worker while it was on its way.
+    /// The job may have waited for `pause` before it `arrived`.
     pub(super) async fn run_job<R, F>(
         &self,
         handler: &impl Fn(RecordDetails) -> F,
         places: &Semaphore,
         lease: Lease,
         job: RecordDetails,
-        may_be_stale: bool,
+        (arrived, pause): (Instant, Duration),
     ) where
         R: Into<JobResults> + Send + 'static,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
@@ -50,12 +55,12 @@ impl Worker {
         let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
             .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
             .map(Duration::from_millis);
-        let mut task = None;
+        let (mut task, id, has_key) = (None, job.id.clone(), job.key.is_some());
         let running = async {
-            if may_be_stale && let Some(ending) = self.check_receipt(&lease).await {
+            let _place = places.acquire().await;
+            if let Some(ending) = self.check_receipt(&lease, pause + arrived.elapsed()).await {
                 return ending;
             }
-            let _place = places.acquire().await;
             let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(job))));
             Ending::Failed(match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
@@ -70,10 +75,8 @@ impl Worker {
             })
         };
         let ending = lease.unless_cancelled(Box::pin(running)).await;
-        // The answer lets the next job of the key start, so the handler must end first.
         if let Some(task) = task.filter(|task| !task.is_finished()) {
-            task.abort();
-            drop(timeout(STOP_TIME, task).await);
+            Box::pin(lease.during(self.stop_handler(task, offset, &id, has_key))).await;
         }
         let receipt = &lease.end();
         let release = || self.until_answered(|| self.group.nack(receipt, None, None));
@@ -103,18 +106,65 @@ impl Worker {
         }
     }
 
-    /// Returns `None` unless the cluster says that the job is no longer this worker's.
-    async fn check_receipt(&self, lease: &Lease) -> Option<Ending> {
-        let receipt = lease.receipt();
-        match self.group.extend(&receipt).await.err()? {
-            WorkError::Cancelled => Some(Ending::Cancelled),
-            WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup if lease.receipt() == receipt => {
-                Some(Ending::Over(receipt, Ok(())))
-            }
-            error => {
-                tracing::debug!("cannot extend a job before its start: {error}");
-                None
-            }
+    /// Returns `None` if the job is still this worker's.
+    async fn check_receipt(&self, lease: &Lease, age: Duration) -> Option<Ending> {
+        tokio::select! {
+            biased;
+            confirmed = lease.confirm(age) => Some(match confirmed.err()? {
+                WorkError::Cancelled => Ending::Cancelled,
+                WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup => Ending::Over(lease.receipt(), Ok(())),
+                refusal => {
+                    self.problem(format!("a job cannot be confirmed, and goes back: {refusal}"));
+                    Ending::Failed(JobError::defer(ANSWER_PAUSE))
+                }
+            }),
+            () = self.drain.cancelled() => Some(Ending::Failed(JobError::defer(Duration::ZERO))),
+        }
+    }
+
+    /// Drops a handler. If it blocks its thread, waits for its end where the answer would let a job start that must not
+    /// run beside it.
+    async fn stop_handler<T>(&self, mut task: AbortOnDropHandle<T>, offset: u64, id: &str, has_key: bool) {
+        task.abort();
+        if timeout(STOP_TIME, &mut task).await.is_ok() {
+            return;
+        }
+        match self.excludes_others(offset, id, has_key).await {
+            Ok(false) => return,
+            Ok(true) => {}
+            Err(error) => tracing::debug!("cannot find out whether jobs wait for offset {offset}: {error}"),
+        }
+        self.problem(format!(
+            "offset {offset} cannot be stopped, and keeps its key or unique name while its handler blocks a thread"
+        ));
+        let mut given_up = self.stuck.subscribe();
+        tokio::select! {
+            biased;
+            _ = task => {}
+            _ = given_up.changed() => {}
+        }
+    }
+
+    /// Returns whether the job has a unique name, or a key by which its group may be ordered.
+    async fn excludes_others(&self, offset: u64, id: &str, has_key: bool) -> Result<bool, WorkError> {
+        let (client, name) = (&self.group.client, &*self.group.topic);
+        let queue = match &*self.group.name {
+            QUEUE_GROUP => client.find_queue(name).await?,
+            _ => None,
+        };
+        let Some(queue) = queue else { return Ok(has_key) };
+        if has_key && queue.settings.order == Order::Key {
+            return Ok(true);
+        }
+        match client
+            .job(name, id)
+            .with_serial(Some(serial_at(offset)))
+            .get()
+            .await
+        {
+            Err(error) if error.needs_upgrade() => Ok(false),
+            record => Ok(record?
+                .is_none_or(|record| record.unique.is_some() || record.text.or(record.base64).is_none())),
         }
     }
 

@@ -1,0 +1,156 @@
+"""Where steps meet refusals, parents meet dead children, and unique names meet handlers that do not stop."""
+
+import asyncio
+import contextlib
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+import wiber
+from conftest import Start
+from nodes import PATIENCE, Nodes, wait_for
+from wiber.testing import make_job, running
+
+APP = """
+import asyncio, logging, os, sys, wiber
+logging.basicConfig(stream=sys.stdout, format="%(message)s")
+queue = wiber.Queue(os.environ["QUEUE"], backoff=[0])
+
+@queue.task(name="charge")
+async def charge(topic: str, expect: int | None = None):
+    job = wiber.current_job()
+    await job.astep("card", lambda: print("charged", flush=True) or job.publish(topic, "paid", expect=expect))
+
+@queue.task(name="part")
+def part():
+    try:
+        return os.stat("mended").st_size
+    except OSError as error:
+        raise wiber.Reject("no such address") from error
+
+@queue.task(name="parent")
+def parent():
+    job = wiber.current_job()
+    parts = job.join("the parts", [part.message()])
+    job.step("later", lambda: None)
+    return parts.results()
+"""
+PLACES = pytest.mark.parametrize("places", ["--concurrency=1", "--processes=1"])
+
+
+@pytest.fixture
+def queue(new_queue: str, tmp_path: Path) -> wiber.Queue:
+    (tmp_path / "app.py").write_text(APP)
+    return wiber.Queue(new_queue, backoff=[0])
+
+
+def test_a_step_leaves_out_only_the_messages_whose_ids_are_taken(
+    queue: wiber.Queue, shared_node: Nodes, caplog: pytest.LogCaptureFixture
+) -> None:
+    topics = [f"{queue.name}-{name}" for name in ("new", "same", "other")]
+    queue.client.publish(topics[1], "paid", id="7")
+    queue.client.publish(topics[2], "ordered", id="7")
+
+    def charge(job: wiber.Job) -> int:
+        for topic in topics:
+            job.publish(topic, "paid", id="7")
+        return job.attempt
+
+    with wiber.Worker(queue, lambda job: job.step("card", lambda: charge(job))):
+        assert queue.enqueue().result(PATIENCE) == 1
+    assert [of["text"] for topic in topics for of in shared_node.records(topic)] == ["paid", "paid", "ordered"]
+    assert f"leaves out a message to {topics[2]}" in caplog.text
+
+
+@PLACES
+def test_a_refused_step_waits_or_is_dead(places: str, queue: wiber.Queue, shared_node: Nodes, start: Start) -> None:
+    worker, topic = start(sys.executable, "-m", "wiber", "work", "app", places, "--grace=0s"), f"{queue.name}-full"
+    with pytest.raises(wiber.JobFailed, match="offset_mismatch.*has run but is not stored"):
+        queue.enqueue({"topic": topic, "expect": 9}, name="charge").result(PATIENCE)
+    queue.client.publish(topic)
+    shared_node.ask(f"TOPIC {topic} --set --max-records 1 --discard new")
+    waiting, stopped = queue.enqueue_many([{"topic": topic}] * 2, name="charge")
+    worker.await_line(f"the step 'card' of the job {waiting.id}")
+    shared_node.ask(f"TOPIC {topic} --set --max-records 2")
+    waiting.result(PATIENCE)
+    worker.await_line(f"the step 'card' of the job {stopped.id}")
+    worker.process.terminate()
+    with pytest.raises(wiber.JobFailed, match="topic_full.*has run but is not stored"):
+        stopped.result(PATIENCE)
+    assert len(worker.said("charged")) == 3
+
+
+@PLACES
+def test_one_retry_mends_a_parent_and_its_child(places: str, queue: wiber.Queue, start: Start, tmp_path: Path) -> None:
+    worker, parent = start(sys.executable, "-m", "wiber", "work", "app", places), queue.enqueue({}, name="parent")
+    with pytest.raises(wiber.JobFailed, match="the child 0 .* is dead: wiber.*Reject: no such address$"):
+        parent.result(PATIENCE)
+    assert worker.await_line(f"the job {parent.id}").endswith("is dead after attempt 1")
+    (tmp_path / "mended").touch()
+    assert parent.retry() and parent.result(PATIENCE) == [0]
+
+
+@pytest.mark.parametrize("way", ["cause", "retry", *(["group"] if sys.version_info >= (3, 11) else [])])
+def test_only_retry_gives_the_parent_of_a_cancelled_child_another_attempt(queue: wiber.Queue, way: str) -> None:
+    parts, attempts = wiber.Queue(f"{queue.name}-parts"), []
+
+    async def handle(job: wiber.Job) -> None:
+        children = await job.ajoin("parts", [parts.message(id="part")])
+        attempts.append(job.attempt)
+        if way == "group":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(children.aresults())
+        try:
+            await children.aresults()
+        except wiber.JobCancelled as error:
+            raise (wiber.Retry(0) if way == "retry" else OSError()) from error
+
+    with wiber.Worker(queue, handle):
+        parent = queue.enqueue(max_deliveries=2)
+        wait_for("the child", parts.job("part").cancel)
+        wait_for("the parent's death", lambda: parent.state() == "dead")
+    assert attempts == ([1, 2] if way == "retry" else [1])
+
+
+@pytest.mark.parametrize("signals", [{}, {"shipped": True}])
+def test_only_a_caught_step_that_runs_again_is_warned_of(
+    signals: dict[str, bool], caplog: pytest.LogCaptureFixture
+) -> None:
+    def catch(name: str) -> None:
+        with contextlib.suppress(ZeroDivisionError):
+            job.step(name, lambda: 1 / 0)
+
+    with running(make_job(signals=signals, name="a\nb")) as job, contextlib.suppress(wiber.Sleeping):
+        catch("card")
+        catch("repeated")
+        job.step("repeated", lambda: catch("inner"))
+        job.wait("shipped")
+    [warning] = caplog.messages
+    assert r"(a\nb) of test has caught the ZeroDivisionError of its step 'card', which will run again" in warning
+
+
+@pytest.mark.parametrize("cause", ["cancel", "max_run"])
+def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    queue, release = wiber.Queue(new_queue, ack_timeout=2, max_deliveries=1), threading.Event()
+    with wiber.Worker(queue, lambda job: release.wait(job.data), concurrency=2, max_run=0.5):
+        first = queue.enqueue(PATIENCE, unique="u", delay=0.01)
+        wait_for("the start", lambda: first.state() == "running")
+        if cause == "cancel":
+            first.cancel()
+        second = queue.enqueue(0, unique="u", on_duplicate="replace")
+        # This job is due after the first one's deadline.
+        queue.enqueue(0, delay=4).result(PATIENCE)
+        release.set()
+        assert second.result(PATIENCE) is True
+
+
+@pytest.mark.parametrize("log_format", [5], indirect=True)
+def test_format_5_drops_no_successor_silently(log_format: int, nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    nodes.start()
+    wait_for("the format", lambda: nodes.ask("FORMAT") == ["OK format 5"])
+    queue = wiber.Queue("q", client=wiber.Client(nodes.addresses))
+    with wiber.Worker(queue, lambda job: job.step("next", lambda: job.enqueue(queue, unique="ü b"))):
+        queue.enqueue(unique="ü b", delay=0.01).result(PATIENCE)
+    assert "leaves out a job with its own unique name" in caplog.text

@@ -1,0 +1,41 @@
+/** Asks the cluster about the unique name and the key of a running job. Only rare events need that. */
+
+import type { Part } from "./batch.js";
+import type { Asker } from "./cluster.js";
+import { line } from "./line.js";
+import { log } from "./log.js";
+import type { Fields } from "./message.js";
+import type { JobFields } from "./records.js";
+
+async function recordOf(cluster: Asker, { topic, id, offset }: Fields): Promise<JobFields & { unique?: string }> {
+  return (await cluster.ask(line(["JOB", topic, id], { serial: 2 * offset }), { reads: true })).document() ?? {};
+}
+
+/** Returns whether the job's answer may start another job that must not run beside it. */
+export async function excludesOthers(cluster: Asker, job: Fields): Promise<boolean> {
+  try {
+    const listed = job.key ? await cluster.ask(line(["QUEUES"], { name: job.topic })) : undefined;
+    if (listed?.document<{ order: string }[]>()[0]?.order === "key") return true;
+    if (!(await cluster.hasRecords())) return false;
+    const { unique, text, base64 } = await recordOf(cluster, job);
+    // The record of a purged job does not show its name.
+    return Boolean(unique) || (text ?? base64) === undefined;
+  } catch (error) {
+    log.info(`cannot find out whether other jobs wait for the job ${job.id}: ${error}`);
+    return true;
+  }
+}
+
+/** Log format 5 takes a job that a step enqueues under its own job's unique name for a duplicate. */
+export async function warnOfDroppedSuccessor(cluster: Asker, job: Fields, title: string, parts: Part[]): Promise<void> {
+  const own = parts.filter(({ message }) => message.topic === job.topic).map(({ message }) => message.given.options);
+  const names = own.filter((of) => of.unique !== undefined && of.onDuplicate !== "replace").map((of) => `${of.unique}`);
+  try {
+    if (names.length === 0 || (await cluster.ask("FORMAT\n", { reads: true })).word(2) !== "5") return;
+    if (!names.includes((await recordOf(cluster, job)).unique ?? "")) return;
+    const advice = 'run `wiber switch-format`, or add onDuplicate: "replace"';
+    log.warn(`${title} leaves out a job with its own unique name, as log format 5 does; ${advice}`);
+  } catch (error) {
+    log.warn(`${title} cannot check whether it leaves out a job with its own unique name: ${error}`);
+  }
+}

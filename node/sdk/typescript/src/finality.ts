@@ -1,0 +1,39 @@
+/** Marks the errors after which another attempt would be in vain, or would repeat the function of a step. */
+
+import { types } from "./builtins.js";
+import { shared } from "./copies.js";
+import { Defer, Reject, Retry, TooLarge } from "./errors.js";
+import { log } from "./log.js";
+
+/** Further causes are not looked at. */
+const MAX_CAUSES = 1_000;
+/** For the error of a child, the value is the name of its join. */
+const marked = shared("final errors", new WeakMap<object, string | undefined>());
+
+/** If the handler lets this error pass, its job is dead at once. */
+export function final<T extends Error>(error: T, join?: string): T {
+  marked.set(error, join);
+  return error;
+}
+
+/** Returns whether a handler's error makes its job dead, and the join that a retry must mend. */
+export function finalityOf(error: unknown): { isFinal: boolean; join: string | undefined } {
+  const causes = [...causesOf(error)];
+  const hasFinalCause = causes.some((cause) => marked.has(cause) || cause instanceof TooLarge);
+  return {
+    isFinal: error instanceof Reject || (hasFinalCause && !(error instanceof Retry || error instanceof Defer)),
+    join: causes.map((cause) => marked.get(cause)).find(Boolean),
+  };
+}
+
+function causesOf(error: unknown): Set<Error> {
+  const all = new Set([error].filter(types.isNativeError));
+  try {
+    for (const { cause, errors } of all as Set<AggregateError>)
+      for (const inner of [cause, errors].flat())
+        if (types.isNativeError(inner) && all.size < MAX_CAUSES) all.add(inner);
+  } catch {
+    log.info("the cause of an error cannot be read");
+  }
+  return all;
+}
