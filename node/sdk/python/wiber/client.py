@@ -16,7 +16,6 @@ from .access import Access
 from .cluster import Cluster
 from .errors import Seconds, seconds
 from .login import Secret
-from .login import Secret
 from .message import Message, Options, Record, escaped, line, one_topic, required, word
 from .store import store
 from .subscription import Subscription
