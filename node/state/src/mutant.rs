@@ -68,6 +68,16 @@ pub enum Mutant {
     DamageNotRepaired,
     /// The scrubber verifies the checksums of the log's segments, but skips the node's other files.
     FilesNotScrubbed,
+    /// The founder stores a new cluster without announcing it to the other members.
+    ClusterNotAnnounced,
+    /// Only the founder writes a new cluster's first entry.
+    FirstEntryOnlyFromFounder,
+    /// A node does not tell its peer that a large request is still arriving.
+    ArrivalNotReported,
+    /// A leader that searches for the end of a follower's log sends entries with each attempt.
+    ProbesCarryEntries,
+    /// A leader keeps deleted entries on its disk until a slow follower has received them.
+    SlowFollowerHoldsPurge,
     /// Nodes work together without comparing their committed logs.
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
@@ -211,6 +221,28 @@ pub enum Mutant {
     OrderTakesRunningJob,
     /// When one job times out, its worker also loses its other jobs, although it keeps extending their deadlines.
     TimeoutTakesNeighbours,
+    /// A cancelled job frees its unique name and its key at its deadline, although its worker still extends it.
+    CancelledJobNotExtended,
+    /// A job that its worker extends after a timeout does not count as running again.
+    LateExtensionIgnored,
+    /// The receipt of a retried job expires when a full disk ends its worker's membership.
+    ExcusedRetryExpires,
+    /// The order by key can be turned on while parents wait for children that have keys.
+    OrderTrapsChildren,
+    /// A sleeping job keeps its key locked after the order by key was turned off.
+    SleeperKeepsKey,
+    /// The retry of a parent ignores which join has caused its failure.
+    FailedJoinStaysClosed,
+    /// A retried parent does not run the children again whose results are missing.
+    MissingResultNotRenewed,
+    /// A job that a step enqueues under its own job's unique name is dropped as a duplicate.
+    StepSuccessorDropped,
+    /// A child that has asked for no result keeps none for its parent.
+    ChildKeepsNoResult,
+    /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
+    ParkedJobLosesName,
+    /// A dead job frees its key in spite of `on_exhausted: hold`.
+    DeadJobFreesKey,
     /// Violates the given invariant: applying an entry skips one of the updates that maintain it.
     Breaks(Invariant),
 }
@@ -260,6 +292,20 @@ mod switch {
 pub(crate) use switch::has_tiny_steps;
 #[cfg(any(test, feature = "mutants"))]
 pub use switch::{break_promise, use_tiny_steps};
+
+/// Panics if the batch has a record of the topic that `WIBER_MUTANT_PANIC_TOPIC` names. A variable turns this bug on,
+/// because its test needs real processes.
+#[cfg(feature = "mutants")]
+pub(crate) fn panic_if_asked(batch: &wiber_protocol::record::Batch) {
+    static TOPIC: std::sync::LazyLock<Option<String>> =
+        std::sync::LazyLock::new(|| std::env::var("WIBER_MUTANT_PANIC_TOPIC").ok());
+    if let Some(topic) = TOPIC.as_deref() {
+        assert!(
+            batch.records.iter().all(|record| *record.topic != *topic),
+            "a deliberate bug"
+        );
+    }
+}
 
 #[inline]
 pub fn is_broken(mutant: Mutant) -> bool {

@@ -232,6 +232,15 @@ impl Cluster {
         is_cluster(&self.hosts)
     }
 
+    /// Returns whether a majority of the nodes have full disks, so that the cluster refuses messages.
+    pub fn is_full(&self) -> bool {
+        let full = self
+            .hosts
+            .iter()
+            .filter(|host| host.log_has_disk_space() == Some(false));
+        full.count() > self.hosts.len() / 2
+    }
+
     /// Returns whether the others are a majority if one node loses its data or is removed.
     pub fn may_lose_a_node(&self) -> bool {
         self.is_whole() && !self.is_changing.load(Relaxed) && self.hosts.iter().all(|host| host.is_sound())

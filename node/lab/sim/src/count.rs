@@ -192,7 +192,8 @@ counts! {
     LateCopy "revocations: record of a revoked connection refused",
     OldConnection "revocations: connection refused because an older revocation is forgotten",
     GroupsConverted "work: groups converted to log format 3",
-    SwitchedWithConsumers "work: log with groups or consumers switched from format 3 or 4 to a later one",
+    SwitchedFromFormat5 "work: log switched from format 5 to 6",
+    SwitchedWithConsumers "work: log with groups or consumers switched from format 3 or later",
     GroupSettings "work: a group has the settings that the log names",
     KeyOrder "work: delivery is the only pending one of its key, and the oldest",
     Finished "work: result stored once, with its acknowledgement",
@@ -260,6 +261,17 @@ counts! {
     FlowsDeleted "steps: queue deleted under load",
     StepsFromSnapshot "steps: node with an empty disk gets a snapshot while jobs have steps",
     StepsRemoved "steps: values removed with their job",
+    ChildRenewed "steps: child without a result stored anew after its parent's retry",
+    PairAwaitsFullDisk "pairs: job is ready for full disks",
+    PairMet "pairs: both features have acted on one job",
+    PairEnded "pairs: all jobs of a pair have ended",
+    ChildRefused "pairs: child with a key or a unique name refused",
+    PriorityRefused "pairs: priority refused because of the order",
+    OrderRefused "pairs: order refused because of children with keys",
+    DroppedResultRenewed "pairs: child runs again because a full disk has dropped its result",
+    RivalReplaced "pairs: job replaced before its start",
+    CancelledExtended "pairs: cancelled handler keeps its name, key and place",
+    LateExtension "pairs: handler runs on after its timeout",
     LibraryPublished "library: publish result matches the log",
     LibraryAcked "library: acknowledged in a group",
     LibraryOrdered "library: subscription by time of origin",
@@ -301,11 +313,11 @@ impl Counters {
         }
     }
 
-    /// Returns the names of the counters that are zero: those that only `--steps` reaches, or else all others.
-    pub fn zeros(&self, of_steps: bool) -> Vec<&'static str> {
+    /// Returns the names of the counters that are zero: those of the `scenario` `steps` or `pairs`, or else all others.
+    pub fn zeros(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())
-            .filter(|text| text.starts_with("steps:") == of_steps)
+            .filter(|text| ["steps", "pairs"].into_iter().find(|name| text.starts_with(name)) == scenario)
             .collect()
     }
 }

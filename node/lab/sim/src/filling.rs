@@ -38,7 +38,7 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "filling cluster", 0);
     let size = dice.pick(&[1, 3, 3]);
     let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
-    let format = dice.pick(&[3, 4, NEWEST_LOG_FORMAT]);
+    let format = dice.pick(&[3, 4, 5, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
         host.reserve_bytes.store(SMALL_RESERVE_BYTES / 2, Relaxed);

@@ -59,7 +59,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "full queue cluster", 0);
     let size = dice.pick(&[1, 3]);
     let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
-    let format = dice.pick(&[4, NEWEST_LOG_FORMAT]);
+    let newer = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
+    let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
         // A group's history does not shrink with the scale, and must fit into the reserve as on a real node.

@@ -15,6 +15,7 @@ pub mod dice;
 mod directed;
 pub mod disk;
 mod faults;
+pub mod feature;
 mod filling;
 mod firewall;
 mod full_disk;

@@ -46,6 +46,9 @@ struct Args {
     /// Bring a queue back from a backup, instead of all other workloads and faults
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps"])]
     restore_queue: bool,
+    /// Let each pair of the features of jobs meet, instead of the other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue"])]
+    pairs: bool,
     /// Break this guarantee on purpose, to see that a check fails
     #[arg(long, value_enum)]
     broken: Option<Broken>,
@@ -75,6 +78,7 @@ impl Args {
             (.., true) => " --full-queue",
             _ if self.steps => " --steps",
             _ if self.restore_queue => " --restore-queue",
+            _ if self.pairs => " --pairs",
             _ => "",
         }
     }
@@ -89,6 +93,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::full_queue(plan)
     } else if args.steps {
         run::steps(plan)
+    } else if args.pairs {
+        run::pairs(plan)
     } else if args.restore_queue {
         run::restore_queue(plan)
     } else {
@@ -173,8 +179,8 @@ fn many(args: &Args) -> ExitCode {
         println!("FAILED: seed {seed}: {failure}\nreplay: ./dev sim{scenario} --seed {seed}");
         return ExitCode::FAILURE;
     }
-    let zeros = shared.counters.zeros(args.steps);
-    if (args.steps || args.scenario().is_empty()) && done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
+    let zeros = shared.counters.zeros(args.scenario().strip_prefix(" --"));
+    if done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
         println!(
             "FAILED: these faults or checks never occurred, so the run does not cover them: {}",
             zeros.join("; ")

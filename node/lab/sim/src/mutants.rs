@@ -8,7 +8,10 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use crate::settings::{Cause, Fault, Nats, Settings, Sweeps, Tasks};
+use crate::{
+    feature::{Feature, Pair},
+    settings::{Cause, Fault, Nats, Settings, Sweeps, Tasks},
+};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -188,6 +191,28 @@ pub enum Broken {
     ChildrenOutliveParent,
     /// The values of steps stay when their job is removed.
     StepsOutliveJob,
+    /// A cancelled job frees its unique name and its key at its deadline, although its worker still extends it.
+    CancelledJobNotExtended,
+    /// A job that its worker extends after a timeout does not count as running again.
+    LateExtensionIgnored,
+    /// The receipt of a retried job expires when a full disk ends its worker's membership.
+    ExcusedRetryExpires,
+    /// The order by key can be turned on while parents wait for children that have keys.
+    OrderTrapsChildren,
+    /// A sleeping job keeps its key locked after the order by key was turned off.
+    SleeperKeepsKey,
+    /// The retry of a parent ignores which join has caused its failure.
+    FailedJoinStaysClosed,
+    /// A retried parent does not run the children again whose results are missing.
+    MissingResultNotRenewed,
+    /// A job that a step enqueues under its own job's unique name is dropped as a duplicate.
+    StepSuccessorDropped,
+    /// A child that has asked for no result keeps none for its parent.
+    ChildKeepsNoResult,
+    /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
+    ParkedJobLosesName,
+    /// A dead job frees its key in spite of `on_exhausted: hold`.
+    DeadJobFreesKey,
     /// A repeated record of a restore is applied again.
     RestoreNotFenced,
     /// A restored job lacks its result and its errors.
@@ -222,6 +247,7 @@ impl Broken {
     }
 
     /// Returns the faults that expose the mutant, and the longest pause between them. `None` if it has a scenario of its own.
+    #[expect(clippy::too_many_lines, reason = "it is a table")]
     fn faults(self) -> Option<(&'static [Fault], u64)> {
         Some(match self {
             Self::NoFsyncBeforeAck | Self::VoteNotSynced => {
@@ -320,12 +346,53 @@ impl Broken {
             | Self::RestoreDropsPending
             | Self::AbortedRestoreStays
             | Self::RestoresNotInCheckpoint
+            | Self::CancelledJobNotExtended
+            | Self::LateExtensionIgnored
+            | Self::ExcusedRetryExpires
+            | Self::OrderTrapsChildren
+            | Self::SleeperKeepsKey
+            | Self::FailedJoinStaysClosed
+            | Self::MissingResultNotRenewed
+            | Self::StepSuccessorDropped
+            | Self::ChildKeepsNoResult
+            | Self::ParkedJobLosesName
+            | Self::DeadJobFreesKey
             | Self::StarvedQueueIgnored => return None,
+        })
+    }
+
+    /// Returns the pairs that expose the mutant with `--pairs`.
+    fn pairs(self) -> Option<&'static [Pair]> {
+        use Feature::{
+            Cancel, FullDisk, HeldKeys, Join, Limits, Order, Priority, Replace, Signal, Step, Timeout, Unique,
+        };
+        Some(match self {
+            Self::CancelledJobNotExtended => &[[Unique, Cancel]],
+            Self::LateExtensionIgnored => &[[Timeout, Limits]],
+            Self::ExcusedRetryExpires => &[[HeldKeys, FullDisk], [HeldKeys, FullDisk], [Join, FullDisk]],
+            Self::OrderTrapsChildren => &[[Join, Order]],
+            Self::SleeperKeepsKey => &[[Order, Join]],
+            Self::FailedJoinStaysClosed | Self::MissingResultNotRenewed => &[[Join, Cancel]],
+            Self::StepSuccessorDropped => &[[Step, Unique]],
+            Self::ChildKeepsNoResult => &[[Join, Limits]],
+            Self::ParkedJobLosesName => &[[HeldKeys, Replace]],
+            Self::DeadJobFreesKey => &[[HeldKeys, Limits]],
+            Self::SuccessorNotHeld => &[[Signal, Replace]],
+            Self::KeyNotLocked => &[[Order, Signal]],
+            Self::PriorityIgnored => &[[Limits, Priority]],
+            Self::RateInFixedWindows => &[[Limits, Join]],
+            _ => return None,
         })
     }
 
     /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
     pub(crate) fn expose(self, settings: &mut Settings) {
+        if let Some(pairs) = self.pairs().filter(|_| !settings.pairs.is_empty()) {
+            settings.use_steps(Sweeps::Usual);
+            settings.pairs = pairs.iter().copied().cycle().take(6).collect();
+            (settings.faults, settings.nodes) = (vec![Fault::Reset], 3);
+            return;
+        }
         let Some((faults, fault_pause_ms)) = self.faults() else {
             return;
         };
@@ -338,6 +405,7 @@ impl Broken {
             has_priorities: false,
             tasks: None,
             steps: None,
+            pairs: Vec::new(),
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: 3,
             has_latecomer: false,
@@ -448,102 +516,39 @@ impl Broken {
 /// Breaks one guarantee in all nodes of this thread, or none if `broken` is `None`. Skipped syncs are not handled here:
 /// the simulated disk skips them itself.
 pub fn switch(broken: Option<Broken>) {
-    mutant::break_promise(match broken {
-        Some(Broken::AckBeforeQuorum) => Some(Mutant::AckBeforeQuorum),
-        Some(Broken::ReadWithoutMajority) => Some(Mutant::ReadWithoutMajority),
-        Some(Broken::ReadConfirmedEarly) => Some(Mutant::ReadConfirmedEarly),
-        Some(Broken::LostTailForgotten) => Some(Mutant::LostTailForgotten),
-        Some(Broken::DamageNotRepaired) => Some(Mutant::DamageNotRepaired),
-        Some(Broken::FilesNotScrubbed) => Some(Mutant::FilesNotScrubbed),
-        Some(Broken::DedupOff) => Some(Mutant::DedupOff),
-        Some(Broken::RevokedSenderApplied) => Some(Mutant::RevokedSenderApplied),
-        Some(Broken::RevocationNotCommitted) => Some(Mutant::RevocationNotCommitted),
-        Some(Broken::RevocationsNotInCheckpoint) => Some(Mutant::RevocationsNotInCheckpoint),
-        Some(Broken::TruncateOffByOne) => Some(Mutant::TruncateOffByOne),
-        Some(Broken::SnapshotAtLastApplied) => Some(Mutant::SnapshotAtLastApplied),
-        Some(Broken::AgeByWallClock) => Some(Mutant::AgeByWallClock),
-        Some(Broken::RetentionOfOwnFile) => Some(Mutant::RetentionOfOwnFile),
-        Some(Broken::BoundTooSmall) => Some(Mutant::BoundTooSmall),
-        Some(Broken::HandOutUnchecked) => Some(Mutant::HandOutUnchecked),
-        Some(Broken::BehindNodePulls) => Some(Mutant::BehindNodePulls),
-        Some(Broken::HeartbeatsWhileBehind) => Some(Mutant::HeartbeatsWhileBehind),
-        Some(Broken::GrantToLaterPull) => Some(Mutant::GrantToLaterPull),
-        Some(Broken::HungDiskUnnoticed) => Some(Mutant::HungDiskUnnoticed),
-        Some(Broken::HungLeaderStays) => Some(Mutant::HungLeaderStays),
-        Some(Broken::NoRoomToConsume) => Some(Mutant::NoRoomToConsume),
-        Some(Broken::FullDiskStopsClock) => Some(Mutant::FullDiskStopsClock),
-        Some(Broken::ResultWaitsForRoom) => Some(Mutant::ResultWaitsForRoom),
-        Some(Broken::StarvedQueueIgnored) => Some(Mutant::StarvedQueueIgnored),
-        Some(Broken::AcksNotInCheckpoint) => Some(Mutant::AcksNotInCheckpoint),
-        Some(Broken::ForgottenNotInCheckpoint) => Some(Mutant::ForgottenNotInCheckpoint),
-        Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),
-        Some(Broken::GapsNotInCheckpoint) => Some(Mutant::GapsNotInCheckpoint),
-        Some(Broken::CleaningSkipsRecord) => Some(Mutant::CleaningSkipsRecord),
-        Some(Broken::NoRoomToClean) => Some(Mutant::NoRoomToClean),
-        Some(Broken::EraseKeepsFile) => Some(Mutant::EraseKeepsFile),
-        Some(Broken::BatchNotAtomic) => Some(Mutant::BatchNotAtomic),
-        Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),
-        Some(Broken::KeyOvertaken) => Some(Mutant::KeyOvertaken),
-        Some(Broken::LocksNotInCheckpoint) => Some(Mutant::LocksNotInCheckpoint),
-        Some(Broken::SettingNotInCheckpoint) => Some(Mutant::SettingNotInCheckpoint),
-        Some(Broken::HistoryNotInCheckpoint) => Some(Mutant::HistoryNotInCheckpoint),
-        Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
-        Some(Broken::ExpiryTakenForAnswer) => Some(Mutant::ExpiryTakenForAnswer),
-        Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
-        Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),
-        Some(Broken::InterestIgnoresPending) => Some(Mutant::InterestIgnoresPending),
-        Some(Broken::LeaderTasksNotInCheckpoint) => Some(Mutant::LeaderTasksNotInCheckpoint),
-        Some(Broken::LeaderTaskRepeated) => Some(Mutant::LeaderTaskRepeated),
-        Some(Broken::RunRepeated) => Some(Mutant::RunRepeated),
-        Some(Broken::DeclarationResumes) => Some(Mutant::DeclarationResumes),
-        Some(Broken::RunEarly) => Some(Mutant::RunEarly),
-        Some(Broken::SchedulesNotInCheckpoint) => Some(Mutant::SchedulesNotInCheckpoint),
-        Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
-        Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
-        Some(Broken::DoneIgnoresOtherGroups) => Some(Mutant::DoneIgnoresOtherGroups),
-        Some(Broken::SkippedCountsAsDone) => Some(Mutant::SkippedCountsAsDone),
-        Some(Broken::LossNotCounted) => Some(Mutant::LossNotCounted),
-        Some(Broken::PauseIgnored) => Some(Mutant::PauseIgnored),
-        Some(Broken::DeferCostsAttempt) => Some(Mutant::DeferCostsAttempt),
-        Some(Broken::DismissalNotInCheckpoint) => Some(Mutant::DismissalNotInCheckpoint),
-        Some(Broken::RunTakesRunningJob) => Some(Mutant::RunTakesRunningJob),
-        Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
-        Some(Broken::PurgeSparesRedriven) => Some(Mutant::PurgeSparesRedriven),
-        Some(Broken::DetachTakesJobs) => Some(Mutant::DetachTakesJobs),
-        Some(Broken::OrderTakesRunningJob) => Some(Mutant::OrderTakesRunningJob),
-        Some(Broken::TimeoutTakesNeighbours) => Some(Mutant::TimeoutTakesNeighbours),
-        Some(Broken::GroupRunsTooMany) => Some(Mutant::GroupRunsTooMany),
-        Some(Broken::LaneRunsTooMany) => Some(Mutant::LaneRunsTooMany),
-        Some(Broken::RateInFixedWindows) => Some(Mutant::RateInFixedWindows),
-        Some(Broken::RateNotInCheckpoint) => Some(Mutant::RateNotInCheckpoint),
-        Some(Broken::RateWakesNobody) => Some(Mutant::RateWakesNobody),
-        Some(Broken::NewLaneWaitsRounds) => Some(Mutant::NewLaneWaitsRounds),
-        Some(Broken::NewLanesRepeatJobs) => Some(Mutant::NewLanesRepeatJobs),
-        Some(Broken::PriorityIgnored) => Some(Mutant::PriorityIgnored),
-        Some(Broken::RecordMissesFailure) => Some(Mutant::RecordMissesFailure),
-        Some(Broken::FiguresMissFailure) => Some(Mutant::FiguresMissFailure),
-        Some(Broken::SuccessorNotHeld) => Some(Mutant::SuccessorNotHeld),
-        Some(Broken::SuccessorNeverDue) => Some(Mutant::SuccessorNeverDue),
-        Some(Broken::StartUndoesOperator) => Some(Mutant::StartUndoesOperator),
-        Some(Broken::CrashClaimedTwice) => Some(Mutant::CrashClaimedTwice),
-        Some(Broken::StepsNotAnnounced) => Some(Mutant::StepsNotAnnounced),
-        Some(Broken::StepNotFenced) => Some(Mutant::StepNotFenced),
-        Some(Broken::StepsToAnyWorker) => Some(Mutant::StepsToAnyWorker),
-        Some(Broken::EarlySignalLost) => Some(Mutant::EarlySignalLost),
-        Some(Broken::ParentWakesEarly) => Some(Mutant::ParentWakesEarly),
-        Some(Broken::DeletedChildNotCounted) => Some(Mutant::DeletedChildNotCounted),
-        Some(Broken::ChildrenOutliveParent) => Some(Mutant::ChildrenOutliveParent),
-        Some(Broken::StepsOutliveJob) => Some(Mutant::StepsOutliveJob),
-        Some(Broken::RestoreNotFenced) => Some(Mutant::RestoreNotFenced),
-        Some(Broken::RestoreDropsNotes) => Some(Mutant::RestoreDropsNotes),
-        Some(Broken::RestoreDropsPending) => Some(Mutant::RestoreDropsPending),
-        Some(Broken::AbortedRestoreStays) => Some(Mutant::AbortedRestoreStays),
-        Some(Broken::RestoresNotInCheckpoint) => Some(Mutant::RestoresNotInCheckpoint),
-        Some(Broken::WaitMissesEnd) => Some(Mutant::WaitMissesEnd),
-        Some(Broken::NotesMatchPatterns) => Some(Mutant::NotesMatchPatterns),
-        Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),
-        Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
-        Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
-        Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
+    macro_rules! with_same_names {
+        ($($name:ident)*) => {
+            match broken {
+                Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),
+                Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
+                Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
+                Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
+                $(Some(Broken::$name) => Some(Mutant::$name),)*
+            }
+        };
+    }
+    mutant::break_promise(with_same_names! {
+        AckBeforeQuorum ReadWithoutMajority ReadConfirmedEarly LostTailForgotten DamageNotRepaired
+        FilesNotScrubbed DedupOff RevokedSenderApplied RevocationNotCommitted RevocationsNotInCheckpoint
+        TruncateOffByOne SnapshotAtLastApplied AgeByWallClock RetentionOfOwnFile BoundTooSmall
+        HandOutUnchecked BehindNodePulls HeartbeatsWhileBehind GrantToLaterPull HungDiskUnnoticed
+        HungLeaderStays NoRoomToConsume FullDiskStopsClock ResultWaitsForRoom StarvedQueueIgnored
+        AcksNotInCheckpoint ForgottenNotInCheckpoint HistoriesNotCompared GapsNotInCheckpoint
+        CleaningSkipsRecord NoRoomToClean EraseKeepsFile BatchNotAtomic KeyNotLocked KeyOvertaken
+        LocksNotInCheckpoint SettingNotInCheckpoint HistoryNotInCheckpoint FinishNotFenced
+        ExpiryTakenForAnswer LeaveLosesRecords BufferCostsAttempts InterestIgnoresPending
+        LeaderTasksNotInCheckpoint LeaderTaskRepeated RunRepeated DeclarationResumes RunEarly
+        SchedulesNotInCheckpoint LongIdsNotInCheckpoint DowntimeNotCounted DoneIgnoresOtherGroups
+        SkippedCountsAsDone LossNotCounted PauseIgnored DeferCostsAttempt DismissalNotInCheckpoint
+        RunTakesRunningJob CancelledJobDelivered PurgeSparesRedriven DetachTakesJobs OrderTakesRunningJob
+        TimeoutTakesNeighbours GroupRunsTooMany LaneRunsTooMany RateInFixedWindows RateNotInCheckpoint
+        RateWakesNobody NewLaneWaitsRounds NewLanesRepeatJobs PriorityIgnored RecordMissesFailure
+        FiguresMissFailure SuccessorNotHeld SuccessorNeverDue StartUndoesOperator CrashClaimedTwice
+        StepsNotAnnounced StepNotFenced StepsToAnyWorker EarlySignalLost ParentWakesEarly
+        DeletedChildNotCounted ChildrenOutliveParent StepsOutliveJob CancelledJobNotExtended
+        LateExtensionIgnored ExcusedRetryExpires OrderTrapsChildren SleeperKeepsKey FailedJoinStaysClosed
+        MissingResultNotRenewed StepSuccessorDropped ChildKeepsNoResult ParkedJobLosesName DeadJobFreesKey
+        RestoreNotFenced RestoreDropsNotes RestoreDropsPending AbortedRestoreStays RestoresNotInCheckpoint
+        WaitMissesEnd NotesMatchPatterns
     });
 }

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_broker::{RestoreError, platform::runtime};
 use wiber_protocol::{
     config::Retention,
+    job::JOBS_FORMAT,
     record::{Batch, Record},
     restore::{Request, Standing},
     upkeep::NEWEST_LOG_FORMAT,
@@ -62,8 +63,9 @@ enum Ending {
 
 pub(crate) fn cluster(world: &World) -> Cluster {
     let cluster = Cluster::calm(world.clone(), 3, Retention::default(), WindowLimits::DEFAULT);
+    let format = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
-        host.first_log_format.store(NEWEST_LOG_FORMAT, Relaxed);
+        host.first_log_format.store(format, Relaxed);
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster

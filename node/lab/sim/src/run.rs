@@ -94,6 +94,13 @@ pub fn steps(plan: Plan) -> Outcome {
     })
 }
 
+/// Like [`run`], with clients that let pairs of features meet.
+pub fn pairs(plan: Plan) -> Outcome {
+    run_with(Settings::with_pairs(plan.seed), plan, async |world| {
+        whole(world).await;
+    })
+}
+
 /// Brings a queue back from a backup, as `wiber restore --topic` does.
 pub fn restore_queue(plan: Plan) -> Outcome {
     in_own_thread(move || {
@@ -223,7 +230,7 @@ fn run_healthy(seed: u64, make: impl FnOnce(&World) -> Cluster, what: impl Async
 }
 
 /// Calls `what` in a new simulation. The simulation ends when `what` returns or a check fails.
-fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
+pub fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
     run_with(Settings::of(plan.seed), plan, what)
 }
 
@@ -315,6 +322,7 @@ async fn whole(world: &World) {
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
         _ if let Some(delay) = world.settings().queues_after => Clients::start_queues(&cluster, delay),
         _ if world.settings().tasks.is_some() => Clients::start_tasks(&cluster),
+        _ if !world.settings().pairs.is_empty() => Clients::start_pairs(&cluster),
         _ if world.settings().steps.is_some() => Clients::start_steps(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
@@ -334,6 +342,11 @@ async fn whole(world: &World) {
         () = cleaning::interrupt(cluster.clone()), if world.settings().interrupts_cleaning => {}
     }
     faults.abort();
+    if !world.settings().pairs.is_empty() {
+        // Some pairs cannot end without the switch, which the faults may have prevented.
+        let cluster = cluster.clone();
+        tokio::spawn(async move { switch_format(&cluster).await });
+    }
     heal(&cluster, &clients, &dice).await;
     if erases {
         cleaning::check_erasure(&cluster).await;

@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use wiber_protocol::{
     config::{LimitsEntry, Retention},
+    job::JOBS_FORMAT,
     upkeep::NEWEST_LOG_FORMAT,
 };
 use wiber_state::{StateLimits, WindowLimits};
 
 pub(crate) use self::fault::Fault;
-use crate::dice::Dice;
+use crate::{
+    dice::Dice,
+    feature::{self, Pair},
+};
 
 /// How a simulation uses the NATS port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +83,8 @@ pub(crate) struct Settings {
     pub tasks: Option<Tasks>,
     /// `None` unless the users of steps and children replace most other clients.
     pub steps: Option<Sweeps>,
+    /// If there are any, their clients take the place of the users of steps.
+    pub pairs: Vec<Pair>,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
@@ -116,11 +122,14 @@ impl Settings {
         }
         let dice = Dice::new(seed, "format", 0);
         if settings.first_log_format == 3 && dice.permille(400) {
-            let formats = [4, NEWEST_LOG_FORMAT, NEWEST_LOG_FORMAT];
+            let formats = [4, JOBS_FORMAT, NEWEST_LOG_FORMAT];
             settings.first_log_format = Dice::new(seed, "founding", 0).pick(&formats);
         }
         let switches = dice.permille(700) || settings.tasks.is_some();
         settings.switches_after = switches.then(|| dice.pause(500, 7_000));
+        if settings.tasks.is_some_and(|tasks| tasks != Tasks::WithSwitch) {
+            settings.choose_formats(seed);
+        }
         let dice = Dice::new(seed, "stale file", 0);
         settings.stale_node = dice.permille(300).then(|| dice.pick(&[0, 1, 2]));
         settings
@@ -133,7 +142,31 @@ impl Settings {
         settings.max_ended_jobs = dice.pick(&[1, 20, settings.max_ended_jobs]);
         // A parent needs many commits, so the cluster must be available for a good part of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
+        // `step_faults` goes by the seed's remainder, and must meet each choice.
+        settings.choose_formats(seed + seed / 3);
         settings
+    }
+
+    /// Returns the settings of a simulation with `--pairs`.
+    pub(crate) fn with_pairs(seed: u64) -> Self {
+        let mut settings = Self::with_steps(seed);
+        (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
+        // Any three consecutive seeds with the same pairs have all three choices.
+        settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
+        settings
+    }
+
+    /// Lets the log have the newest format, switch to it from format 5 during the faults, or stay in format 5.
+    fn choose_formats(&mut self, turn: u64) {
+        (self.first_log_format, self.switches_after) = match turn % 3 {
+            0 => (NEWEST_LOG_FORMAT, None),
+            1 => (JOBS_FORMAT, Some(Dice::new(turn, "switch", 0).pause(500, 7_000))),
+            _ => (JOBS_FORMAT, None),
+        };
+    }
+
+    pub(crate) fn reaches_newest_format(&self) -> bool {
+        self.first_log_format == NEWEST_LOG_FORMAT || self.switches_after.is_some()
     }
 
     /// Returns the settings of a simulation with `--restore-queue`. With tiny sweeps, a small queue takes many entries.
@@ -224,6 +257,7 @@ impl Settings {
             has_priorities: false,
             tasks: None,
             steps: None,
+            pairs: Vec::new(),
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),

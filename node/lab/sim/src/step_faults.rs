@@ -3,13 +3,15 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     cleaning,
     clients::Clients,
     cluster::Cluster,
     count::Count,
+    dice::Dice,
+    feature::Feature,
     host::End,
     say,
     settings::SMALL_RESERVE_BYTES,
@@ -20,9 +22,19 @@ use crate::{
 /// The longest wait for full disks, and how long they then stay full.
 const FILLING: Duration = Duration::from_secs(8);
 const FULL: Duration = Duration::from_secs(3);
+/// Disks that are full for this long drop even the results that parents need.
+const LONG_FULL: Duration = Duration::from_secs(25);
+/// How long the pairs may take to meet, and then to end.
+const MEETING: Duration = Duration::from_secs(40);
+const CROWDING_PAUSE: Duration = Duration::from_millis(30);
 
 fn fills_disks(cluster: &Cluster) -> bool {
-    cluster.world.settings().steps.is_some() && cluster.world.seed() % 3 == 1
+    let settings = cluster.world.settings();
+    if settings.pairs.is_empty() {
+        settings.steps.is_some() && cluster.world.seed() % 3 == 1
+    } else {
+        settings.pairs.as_flattened().contains(&Feature::FullDisk)
+    }
 }
 
 /// Call it before the nodes start. The few jobs of a simulation could not use up the usual reserve.
@@ -36,6 +48,7 @@ pub(crate) fn prepare(cluster: &Cluster) {
 
 /// Call it with a healed cluster.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
+    await_pairs(cluster, &[Count::PairMet, Count::PairAwaitsFullDisk]).await;
     if fills_disks(cluster) {
         fill_disks(cluster).await;
     } else if cluster.world.seed().is_multiple_of(3) {
@@ -46,6 +59,28 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
             .world
             .fail("the cluster does not recover from full disks or a lost leader".to_owned());
     }
+    await_pairs(cluster, &[Count::PairEnded]).await;
+}
+
+/// Waits until each pair has raised one of these counters.
+async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
+    let (world, pairs) = (&cluster.world, &cluster.world.settings().pairs);
+    let reached = || {
+        counts
+            .iter()
+            .map(|count| world.counters().get(*count))
+            .sum::<u64>()
+    };
+    if timeout(MEETING, until(|| reached() >= pairs.len() as u64))
+        .await
+        .is_err()
+    {
+        let debt = world.oracle().step_debt().unwrap_or_default();
+        world.fail(format!(
+            "only {} of {pairs:?} reach {counts:?}, and {debt}",
+            reached()
+        ));
+    }
 }
 
 async fn fill_disks(cluster: &Cluster) {
@@ -54,16 +89,20 @@ async fn fill_disks(cluster: &Cluster) {
         for host in cluster.hosts.iter() {
             host.set_free_bytes(Some(0));
         }
-        cluster
-            .hosts
-            .iter()
-            .all(|host| host.log_has_disk_space() == Some(false))
+        cluster.is_full()
     };
     let are_full = timeout(FILLING, until(crowd)).await.is_ok();
-    say!(cluster.world, "RUN", "all disks are full: {are_full}");
-    for _ in 0..100 {
+    say!(cluster.world, "RUN", "the disks are full: {are_full}");
+    let world = &cluster.world;
+    let is_long = world
+        .settings()
+        .pairs
+        .contains(&[Feature::Join, Feature::FullDisk])
+        && Dice::new(world.seed(), "full", 0).permille(750);
+    let end = Instant::now() + if is_long { LONG_FULL } else { FULL };
+    while Instant::now() < end {
         crowd();
-        sleep(FULL / 100).await;
+        sleep(CROWDING_PAUSE).await;
     }
     cluster.heal();
 }

@@ -29,6 +29,10 @@ pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
 pub(crate) const TASKS: &str = "tasks";
 /// The queues whose jobs have steps and children. The producer uses the first.
 pub(crate) const FLOWS: [&str; 2] = ["flows", "parts"];
+/// One queue for each pair of features in a simulation.
+pub(crate) const PAIRS: [&str; 11] = [
+    "pair0", "pair1", "pair2", "pair3", "pair4", "pair5", "pair6", "pair7", "pair8", "pair9", "pair10",
+];
 /// The key of the jobs that no worker does.
 pub(crate) const STUCK: &str = "stuck";
 /// The jobs of the workers, whose group has order by key.

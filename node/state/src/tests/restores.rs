@@ -111,7 +111,7 @@ fn restore(
             .iter()
             .all(|of| *of == PublishOutcome::Duplicate { offset: 0 })
             .then_some(())
-            .ok_or(format!("{again:?}"))
+            .ok_or(format!("a repeated request is applied again: {again:?}"))
     };
     export.send(token, begun, &mut Post(records, send))?;
     rest(target);
@@ -282,7 +282,7 @@ fn compare(expected: &[String], found: &[String]) -> Result<(), String> {
         .map(|at| (expected.get(at), found.get(at)))
         .find(|(a, b)| a != b);
     differs.map_or(Ok(()), |(expected, found)| {
-        Err(format!("expected {expected:?}, found {found:?}"))
+        Err(format!("{found:?} differs from its original {expected:?}"))
     })
 }
 
@@ -377,9 +377,13 @@ fn what_comes_back_does_not_depend_on_the_clock_of_the_target() {
 
 #[test]
 fn the_mutants_of_a_restore_are_found() {
-    for mutant in [Mutant::RestoreNotFenced, Mutant::RestoreDropsNotes] {
+    for (mutant, words) in [
+        (Mutant::RestoreNotFenced, "is applied again"),
+        (Mutant::RestoreDropsNotes, "differs from its original"),
+    ] {
         mutant::break_promise(Some(mutant));
-        assert!((0..12).any(|seed| run(seed).is_err()), "{mutant:?}");
+        let mut failures = (0..12).filter_map(|seed| run(seed).err());
+        assert!(failures.any(|failure| failure.contains(words)), "{mutant:?}");
     }
 }
 

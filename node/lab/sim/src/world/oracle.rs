@@ -45,7 +45,7 @@ pub use self::{
 };
 pub(crate) use self::{
     nats::{Delivered, StreamMessage},
-    steps::{Need, Report},
+    steps::{Need, Report, Sight},
     tasks::{Asked, Seen},
 };
 use crate::{count::Count, world::World};

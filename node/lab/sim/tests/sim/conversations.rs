@@ -5,7 +5,7 @@
 use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::line::ConversationReply;
+use wiber_protocol::{line::ConversationReply, upkeep::NEWEST_LOG_FORMAT};
 use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
 use wiber_state::mutant::{Mutant, break_promise};
 
@@ -63,6 +63,16 @@ fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
                     .is_some_and(|line| line.starts_with("OK "))
             );
         }
+        let leader = cluster
+            .hosts
+            .iter()
+            .find(|host| host.leads())
+            .and_then(|host| host.replica());
+        let switched = leader
+            .expect("a leader")
+            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
+            .await;
+        switched.expect("all nodes know the format");
         let oracle = Oracle::default();
         let cuts = async {
             for (node, from) in [(0, 100), (1, 150), (2, 200)] {

@@ -7,45 +7,47 @@ use wiber_sim::{
 };
 
 const SEEDS: u64 = 100;
+/// A failed assertion of the Raft engine has this in its path.
+const RAFT_ASSERTION: &str = "/openraft-";
 
-fn is_detected(broken: Broken) {
-    is_detected_by(run, broken);
-}
-
-/// Checks that the oracle whose failure has these words detects the mutant. With some seeds, another oracle is first.
 pub(crate) fn is_detected_as(broken: Broken, words: &str) {
-    is_detected_from(0, broken, words);
+    is_detected_by(run, broken, words);
 }
 
 /// Like [`is_detected_as`], for a mutant that only few seeds expose.
 fn is_detected_from(first_seed: u64, broken: Broken, words: &str) {
-    let only_that = |mut plan: Plan| {
-        plan.seed += first_seed;
-        let mut outcome = run(plan);
-        outcome.failure.take_if(|failure| !failure.contains(words));
-        outcome
+    let later = |plan: Plan| {
+        run(Plan {
+            seed: first_seed + plan.seed,
+            ..plan
+        })
     };
-    is_detected_by(only_that, broken);
+    is_detected_by(later, broken, words);
 }
 
-fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken) -> String {
+/// Checks that the oracle whose failure has these words detects the mutant. With some seeds, another oracle is first.
+pub(crate) fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken, words: &str) {
     catch_panics();
-    let noticed = (0..SEEDS).find_map(|seed| {
+    let is_detected = (0..SEEDS).any(|seed| {
         let outcome = run(Plan {
             seed,
             broken: Some(broken),
             is_kept: false,
         });
-        outcome.failure.map(|failure| (seed, failure))
+        outcome.failure.is_some_and(|failure| {
+            println!("{broken:?} fails seed {seed}: {failure:.400}");
+            failure.contains(words)
+        })
     });
-    let (seed, failure) = noticed.unwrap_or_else(|| panic!("{SEEDS} seeds pass with {broken:?}"));
-    println!("{broken:?} is detected at seed {seed}: {failure}");
-    failure
+    assert!(
+        is_detected,
+        "with {broken:?}, none of {SEEDS} seeds fails with `{words}`"
+    );
 }
 
 #[test]
 fn entries_acknowledged_before_they_are_synced_are_detected() {
-    is_detected(Broken::NoFsyncBeforeAck);
+    is_detected_as(Broken::NoFsyncBeforeAck, "has committed another entry");
 }
 
 #[test]
@@ -60,22 +62,22 @@ fn a_copy_that_takes_effect_after_its_call_has_succeeded_is_detected() {
 
 #[test]
 fn revocations_that_a_checkpoint_omits_are_detected() {
-    is_detected(Broken::RevocationsNotInCheckpoint);
+    is_detected_as(Broken::RevocationsNotInCheckpoint, "other revoked connections");
 }
 
 #[test]
 fn votes_that_are_not_synced_are_detected() {
-    is_detected(Broken::VoteNotSynced);
+    is_detected_as(Broken::VoteNotSynced, RAFT_ASSERTION);
 }
 
 #[test]
 fn an_acknowledgement_before_a_majority_is_detected() {
-    is_detected(Broken::AckBeforeQuorum);
+    is_detected_as(Broken::AckBeforeQuorum, RAFT_ASSERTION);
 }
 
 #[test]
 fn a_strong_read_that_an_old_answer_confirms_is_detected() {
-    is_detected(Broken::ReadConfirmedEarly);
+    is_detected_as(Broken::ReadConfirmedEarly, "confirmed the read index");
 }
 
 #[test]
@@ -85,12 +87,12 @@ fn a_strong_read_that_a_minority_confirms_is_detected() {
 
 #[test]
 fn an_entry_that_is_lost_with_a_damaged_tail_is_detected() {
-    is_detected(Broken::LostTailForgotten);
+    is_detected_as(Broken::LostTailForgotten, "has committed another entry");
 }
 
 #[test]
 fn damage_that_stays_on_a_running_node_is_detected() {
-    is_detected(Broken::DamageNotRepaired);
+    is_detected_as(Broken::DamageNotRepaired, "a flipped bit is not repaired");
 }
 
 #[test]
@@ -100,22 +102,22 @@ fn a_damaged_file_that_the_scrubber_skips_is_detected() {
 
 #[test]
 fn stored_duplicates_are_detected() {
-    is_detected(Broken::DedupOff);
+    is_detected_as(Broken::DedupOff, "answered the repeated publish");
 }
 
 #[test]
 fn a_snapshot_from_after_the_retention_cut_is_detected() {
-    is_detected(Broken::SnapshotAtLastApplied);
+    is_detected_as(Broken::SnapshotAtLastApplied, "which is not deleted");
 }
 
 #[test]
 fn a_truncation_that_keeps_one_entry_too_many_is_detected() {
-    is_detected(Broken::TruncateOffByOne);
+    is_detected_as(Broken::TruncateOffByOne, "cannot append at index");
 }
 
 #[test]
 fn records_deleted_by_the_wall_clock_are_detected() {
-    is_detected(Broken::AgeByWallClock);
+    is_detected_as(Broken::AgeByWallClock, "the youngest of which");
 }
 
 #[test]
@@ -125,27 +127,30 @@ fn records_deleted_by_a_stale_file_are_detected() {
 
 #[test]
 fn cluster_time_with_too_small_a_bound_is_detected() {
-    is_detected(Broken::BoundTooSmall);
+    is_detected_as(Broken::BoundTooSmall, "but their bounds are");
 }
 
 #[test]
 fn delivering_a_finished_group_record_is_detected() {
-    is_detected(Broken::HandOutUnchecked);
+    is_detected_as(Broken::HandOutUnchecked, "is not counted in the log");
 }
 
 #[test]
 fn a_node_that_pulls_while_it_is_behind_is_detected() {
-    is_detected(Broken::BehindNodePulls);
+    is_detected_as(Broken::BehindNodePulls, "to no client");
 }
 
 #[test]
 fn a_heartbeat_that_hides_an_update_is_detected() {
-    is_detected(Broken::HeartbeatsWhileBehind);
+    is_detected_as(Broken::HeartbeatsWhileBehind, "a heartbeat instead of");
 }
 
 #[test]
 fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
-    is_detected(Broken::GrantToLaterPull);
+    is_detected_as(
+        Broken::GrantToLaterPull,
+        "after its acknowledgement was confirmed",
+    );
 }
 
 #[test]
@@ -155,7 +160,7 @@ fn a_repeated_run_of_a_schedule_is_detected() {
 
 #[test]
 fn a_declaration_that_ends_a_pause_is_detected() {
-    is_detected_as(Broken::DeclarationResumes, "pause");
+    is_detected_as(Broken::DeclarationResumes, "the schedules and their pauses");
 }
 
 #[test]
@@ -165,7 +170,7 @@ fn an_early_run_of_a_schedule_is_detected() {
 
 #[test]
 fn a_checkpoint_without_schedules_is_detected() {
-    is_detected(Broken::SchedulesNotInCheckpoint);
+    is_detected_as(Broken::SchedulesNotInCheckpoint, "other schedules");
 }
 
 #[test]
@@ -180,37 +185,41 @@ fn a_leader_that_stays_with_a_hung_disk_is_detected() {
 
 #[test]
 fn a_full_work_queue_that_cannot_be_consumed_is_detected() {
-    is_detected(Broken::NoRoomToConsume);
+    is_detected_as(Broken::NoRoomToConsume, "cannot be consumed");
 }
 
 #[test]
 fn acknowledgements_missing_in_a_checkpoint_are_detected() {
-    is_detected(Broken::AcksNotInCheckpoint);
+    is_detected_as(Broken::AcksNotInCheckpoint, "by the log it is at offset");
 }
 
 #[test]
 fn expired_ids_missing_in_a_checkpoint_are_detected() {
-    is_detected(Broken::ForgottenNotInCheckpoint);
+    is_detected_as(Broken::ForgottenNotInCheckpoint, "would store the expired id");
 }
 
 #[test]
 fn deleted_records_that_return_after_a_restart_are_detected() {
-    is_detected(Broken::GapsNotInCheckpoint);
+    is_detected_as(Broken::GapsNotInCheckpoint, "has the offsets, records");
 }
 
 #[test]
 fn a_record_that_cleaning_loses_is_detected() {
-    is_detected(Broken::CleaningSkipsRecord);
+    is_detected_as(Broken::CleaningSkipsRecord, "although it was not deleted");
 }
 
 #[test]
 fn a_batch_that_is_stored_in_part_is_detected() {
-    is_detected(Broken::BatchNotAtomic);
+    is_detected_as(Broken::BatchNotAtomic, "has the offsets, records");
 }
 
 #[test]
 fn restored_nodes_that_are_not_compared_are_detected() {
-    is_detected_by(|plan| restored(plan).0, Broken::HistoriesNotCompared);
+    is_detected_by(
+        |plan| restored(plan).0,
+        Broken::HistoriesNotCompared,
+        " returned HISTORY",
+    );
 }
 
 #[test]
@@ -270,12 +279,12 @@ fn a_delivery_of_a_paused_group_is_detected() {
 
 #[test]
 fn a_redriven_job_that_outlives_a_purge_is_detected() {
-    is_detected_as(Broken::PurgeSparesRedriven, "queue.");
+    is_detected_as(Broken::PurgeSparesRedriven, "by the log it has");
 }
 
 #[test]
 fn a_job_that_is_taken_from_a_detached_worker_is_detected() {
-    is_detected_as(Broken::DetachTakesJobs, "worker");
+    is_detected_as(Broken::DetachTakesJobs, "is taken from its worker");
 }
 
 #[test]
@@ -310,7 +319,7 @@ fn a_lane_that_waits_for_more_than_a_round_is_detected() {
 
 #[test]
 fn a_job_that_new_lanes_repeat_is_detected() {
-    is_detected_as(Broken::NewLanesRepeatJobs, "");
+    is_detected_as(Broken::NewLanesRepeatJobs, "by the log it has");
 }
 
 #[test]
@@ -365,12 +374,12 @@ fn an_ignored_priority_is_detected() {
 
 #[test]
 fn a_deferral_that_costs_an_attempt_is_detected() {
-    is_detected_as(Broken::DeferCostsAttempt, "attempt");
+    is_detected_as(Broken::DeferCostsAttempt, "another attempt is next");
 }
 
 #[test]
 fn a_job_that_is_run_beside_its_worker_is_detected() {
-    is_detected_as(Broken::RunTakesRunningJob, "worker");
+    is_detected_as(Broken::RunTakesRunningJob, "a worker has it");
 }
 
 #[test]
@@ -405,13 +414,12 @@ fn a_session_that_outlives_downtime_is_detected() {
 
 #[test]
 fn a_disk_that_fills_without_room_to_clean_is_detected() {
-    let failure = is_detected_by(filling, Broken::NoRoomToClean);
-    assert!(failure.contains("after a deletion"), "{failure}");
+    is_detected_by(filling, Broken::NoRoomToClean, "after a deletion");
 }
 
 #[test]
 fn an_order_that_takes_a_running_job_is_detected() {
-    is_detected(Broken::OrderTakesRunningJob);
+    is_detected_as(Broken::OrderTakesRunningJob, "is taken from its worker");
 }
 
 #[test]
@@ -421,34 +429,32 @@ fn a_timeout_that_takes_the_neighbours_of_a_job_is_detected() {
 
 #[test]
 fn a_clock_that_stands_on_a_full_disk_is_detected() {
-    let failure = is_detected_by(full_queue, Broken::FullDiskStopsClock);
-    assert!(failure.contains("is not worked off"), "{failure}");
+    is_detected_by(full_queue, Broken::FullDiskStopsClock, "is not worked off");
 }
 
 #[test]
 fn a_result_that_keeps_its_job_from_ending_is_detected() {
-    is_detected_by(full_queue, Broken::ResultWaitsForRoom);
+    is_detected_by(full_queue, Broken::ResultWaitsForRoom, "is not worked off");
 }
 
 #[test]
 fn a_reserve_that_workers_use_up_for_good_is_detected() {
-    let failure = is_detected_by(full_queue, Broken::StarvedQueueIgnored);
-    assert!(failure.contains("is not worked off"), "{failure}");
+    is_detected_by(full_queue, Broken::StarvedQueueIgnored, "is not worked off");
 }
 
 #[test]
 fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
-    is_detected_as(Broken::EraseKeepsFile, "erasure");
+    is_detected_as(Broken::EraseKeepsFile, "from before the erasure");
 }
 
 #[test]
 fn a_dismissal_that_a_restart_loses_is_detected() {
-    is_detected(Broken::DismissalNotInCheckpoint);
+    is_detected_as(Broken::DismissalNotInCheckpoint, "other consumers");
 }
 
 #[test]
 fn a_history_that_a_restart_loses_is_detected() {
-    is_detected(Broken::HistoryNotInCheckpoint);
+    is_detected_as(Broken::HistoryNotInCheckpoint, "other consumers");
 }
 
 #[test]

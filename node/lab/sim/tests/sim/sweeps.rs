@@ -111,5 +111,11 @@ fn a_purge_ends_on_every_node_although_they_lose_power_in_the_middle() {
 #[test]
 fn a_checkpoint_without_the_sweeps_is_detected() {
     let broken = Some(Mutant::SweepsNotInCheckpoint);
-    assert!((0..10).any(|seed| purge_with_failures(seed, broken) != [Some(FIRST_KEPT); 3]));
+    let mut firsts = (0..10)
+        .flat_map(|seed| purge_with_failures(seed, broken))
+        .flatten();
+    assert!(
+        firsts.any(|first| first < FIRST_KEPT),
+        "no node keeps a purged record"
+    );
 }

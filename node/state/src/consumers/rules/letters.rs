@@ -25,6 +25,7 @@ use crate::{
         },
         transition::Transition,
     },
+    mutant::{self, Mutant},
 };
 
 /// A failed record whose dead letter has yet to be published.
@@ -70,7 +71,8 @@ impl Consumer {
             ledger.list_letter(offset, dead);
         }
         let has_key = self.pending().get(&offset).is_some_and(|job| job.key.is_some());
-        let (letter, parks) = (dead.high_watermark, has_key && self.definition.holds());
+        let holds = self.definition.holds() && !mutant::is_broken(Mutant::DeadJobFreesKey);
+        let (letter, parks) = (dead.high_watermark, has_key && holds);
         self.pass(offset, Transition::Dead { letter, parks }, context);
     }
 

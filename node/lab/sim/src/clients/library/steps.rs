@@ -3,6 +3,7 @@
 //! others do with a job.
 
 mod handler;
+mod pairs;
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 

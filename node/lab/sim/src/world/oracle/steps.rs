@@ -5,6 +5,8 @@
 //! | `steps/requests.rs` | the outcome of each step, wait, piece of a join and signal in the log |
 //! | `steps/audit.rs` | after each entry: which jobs start, sleep, wake and end, and what is left of them |
 //! | `steps/reports.rs` | what handlers have run and read |
+//! | `steps/retries.rs` | what the retry of a parent does to its joins and children |
+//! | `steps/rivals.rs` | with `--pairs`: unique names, keys, priorities and limits |
 //!
 //! The account follows from the log's requests, and from the jobs that the reference has in its groups. It never takes a step
 //! or the end of a child from the cards and joins, which are what it checks.
@@ -12,12 +14,14 @@
 mod audit;
 mod reports;
 mod requests;
+mod retries;
+mod rivals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    job::{JobStatus, Steering},
+    job::{FLOWS_FORMAT, JobStatus, Steering},
     job_op::{JobOp, JobOutcome, NOTES_TOPIC, serial_at},
     record::Record,
     rpc::PublishOutcome,
@@ -25,8 +29,17 @@ use wiber_protocol::{
 };
 use wiber_state::{Change, State};
 
-pub(crate) use self::reports::{Need, Report};
-use crate::{count::Count, topic_names::FLOWS, world::World};
+pub(crate) use self::reports::{Need, Report, Sight};
+use self::{
+    retries::Retry,
+    rivals::{Lease, Rules},
+};
+use crate::{
+    count::Count,
+    settings::Sweeps,
+    topic_names::{FLOWS, PAIRS},
+    world::World,
+};
 
 #[derive(Default)]
 pub(super) struct Steps {
@@ -42,15 +55,22 @@ pub(super) struct Steps {
     /// The number of entries with records. Only these do the work that earlier ones have left.
     batches: u64,
     clock_ms: u64,
+    format: u32,
+    rules: BTreeMap<&'static str, Rules>,
     /// The reports that the known part of the log does not decide yet.
     reports: Vec<Report>,
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Job {
     queue: &'static str,
     id: String,
     body: String,
+    key: Option<String>,
+    /// Its unique name.
+    name: Option<String>,
+    priority: i8,
     offset: Option<u64>,
     life: Life,
     /// The batches in which `life` last changed, and in which a dead job was last retried.
@@ -59,6 +79,18 @@ struct Job {
     /// Whether a purge or the deletion of its queue has selected it.
     is_purged: bool,
     has_ttl: bool,
+    may_be_replaced: bool,
+    /// Whether a full disk or a purge has taken its result.
+    lacks_result: bool,
+    /// Set if the current entry has retried it.
+    retry: Option<Retry>,
+    /// The join that the error of its last attempt names.
+    blamed: Option<usize>,
+    /// With `--pairs`: whether it was delivered, and whether a worker has extended it.
+    has_started: bool,
+    has_run: bool,
+    lease: Option<Lease>,
+    timeouts: u64,
     deaths: u64,
     /// Its last delivery, and whether the receipt of that is still valid.
     delivery: u64,
@@ -103,14 +135,22 @@ enum Wait {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Join {
     parent: usize,
     children: Vec<usize>,
     is_detached: bool,
+    is_listed: bool,
     /// What had become of each child when the handler got past the join.
     ends: Option<Vec<Life>>,
-    /// The `ends` that retries of the parent have undone, by its last delivery before each retry.
-    former_ends: BTreeMap<u64, Vec<Life>>,
+    /// The `ends` and `children` that retries of the parent have undone, by its last delivery before each retry.
+    former: BTreeMap<u64, (Vec<Life>, Vec<usize>)>,
+    /// The batch that has last opened it again.
+    reopened_at: u64,
+    /// Whether the next list must store the children anew that lack results.
+    renews: bool,
+    /// Whether it has passed from a parent that had ended to the renewed parent. Results may have gone in between.
+    is_inherited: bool,
 }
 
 impl Job {
@@ -128,7 +168,7 @@ impl Job {
         (self.has_receipt, self.sleeps_in) = (false, None);
         self.deaths += u64::from(life == Life::Dead);
         if life == Life::Open {
-            self.retried_at = batch;
+            (self.retried_at, self.retry) = (batch, Some(Retry::OfDead));
         }
     }
 
@@ -147,11 +187,13 @@ impl Job {
     }
 }
 
+fn queues() -> impl Iterator<Item = &'static str> {
+    FLOWS.into_iter().chain(PAIRS)
+}
+
 /// Returns the queue to which a topic belongs, also as the topic of its dead letters.
 fn queue_of(topic: &str) -> Option<&'static str> {
-    FLOWS
-        .into_iter()
-        .find(|queue| topic.split('.').any(|part| part == *queue))
+    queues().find(|queue| topic.split('.').any(|part| part == *queue))
 }
 
 pub(super) fn concerns(record: &Record) -> bool {
@@ -180,12 +222,15 @@ impl Steps {
         state: &State,
     ) {
         let Change::Records(batch) = change else { return };
-        (self.batches, self.clock_ms) = (self.batches + 1, state.clock_ms);
+        (self.batches, self.clock_ms, self.format) = (self.batches + 1, state.clock_ms, state.log_format());
         let mut requests = batch.records.split_inclusive(|record| !record.extras().with_next);
         let checked = requests.try_for_each(|records| {
             let outcomes = outcomes.split_off(..records.len()).unwrap_or_default();
+            if !world.settings().pairs.is_empty() {
+                self.follow_rivals(world, &records[0], outcomes[0], state)?;
+            }
             match records[0].extras().job_op.as_deref() {
-                Some(JobOp::Step(op)) => return self.step(world, op, records, outcomes),
+                Some(JobOp::Step(op)) => return self.step(world, op, (records, outcomes), state),
                 Some(JobOp::Signal(op)) => return self.signal(world, op, &records[0], outcomes[0]),
                 _ => {}
             }
@@ -212,10 +257,15 @@ impl Steps {
 
     /// Follows a record that is neither a step nor a signal.
     fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome) {
+        if let (Some((queue, receipt)), PublishOutcome::Published { .. }) = (record.extras().note(), outcome)
+            && let Some(at) = self.find(queue, serial_at(receipt.offset))
+        {
+            self.follow_note(at, record);
+        }
         let Some(queue) = queue_of(&record.topic) else {
             return;
         };
-        let (extras, batch) = (record.extras(), self.batches);
+        let (extras, batch, format) = (record.extras(), self.batches, self.format);
         match outcome {
             PublishOutcome::Published { .. } if *record.topic != *queue => {
                 if let Some(GroupOp {
@@ -230,15 +280,17 @@ impl Steps {
                 let at = self
                     .jobs
                     .iter()
-                    .rposition(|job| job.id == record.id)
+                    .rposition(|job| job.queue == queue && job.id == record.id)
                     .expect("the job was delayed");
-                self.jobs[at].offset = Some(offset);
+                (self.jobs[at].offset, self.jobs[at].changed_at) = (Some(offset), batch);
                 self.places.insert((queue, serial_at(offset)), at);
             }
             PublishOutcome::Published { offset, .. } => {
-                self.store(queue, record, serial_at(offset), Some(offset));
+                self.store(world, queue, record, serial_at(offset), Some(offset));
             }
-            PublishOutcome::Job(JobOutcome::Delayed { serial }) => self.store(queue, record, serial, None),
+            PublishOutcome::Job(JobOutcome::Delayed { serial }) => {
+                self.store(world, queue, record, serial, None);
+            }
             PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
                 if let Some(JobOp::Steer { steering, serials }) = extras.job_op.as_deref() =>
             {
@@ -250,6 +302,8 @@ impl Steps {
                     world
                         .counters()
                         .add_many(Count::StepsRedriven, job.has_steps().into());
+                } else if format >= FLOWS_FORMAT {
+                    job.retry.get_or_insert(Retry::InBackoff);
                 }
             }
             PublishOutcome::Work(WorkOutcome::Done(_)) if let Some(op) = &extras.work_op => {
@@ -271,22 +325,42 @@ impl Steps {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
+                    // A tiny sweep takes the result in some later entry.
+                    job.lacks_result |=
+                        job.life == Life::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
             }
             _ => {}
         }
     }
 
-    fn store(&mut self, queue: &'static str, record: &Record, serial: u64, offset: Option<u64>) {
+    fn store(
+        &mut self,
+        world: &World,
+        queue: &'static str,
+        record: &Record,
+        serial: u64,
+        offset: Option<u64>,
+    ) {
         self.places.insert((queue, serial), self.jobs.len());
-        self.jobs.push(Job {
+        let terms = record.extras().terms();
+        let unique = terms.and_then(|terms| terms.unique.as_ref());
+        let job = Job {
             queue,
             id: record.id.clone(),
             body: text_of(record),
+            key: record.extras().key.clone(),
+            name: unique.map(|unique| unique.name.clone()),
+            priority: terms.map_or(0, |terms| terms.priority),
             offset,
+            changed_at: self.batches,
             has_ttl: record.extras().ttl_ms.is_some(),
             ..Job::default()
-        });
+        };
+        if unique.is_some_and(|unique| unique.replaces) {
+            self.replace(world, &job);
+        }
+        self.jobs.push(job);
     }
 
     /// Returns the parent whose end would cancel this job.
@@ -298,7 +372,7 @@ impl Steps {
     /// Returns whether the job may leave its group without a request that names it.
     fn may_go(&self, job: &Job) -> bool {
         let mut above = std::iter::successors(self.parent_of(job), |job| self.parent_of(job));
-        job.is_purged || job.has_ttl || above.any(Job::is_over)
+        job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
     /// Like [`Self::may_go`], in the middle of an entry. A job above this one may have gone since the last audit.

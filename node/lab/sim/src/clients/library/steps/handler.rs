@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_client::{
-    ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStatus, JobStep, JobValue, NewJob, Piece,
-    Publish, QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError,
+    ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStep, JobValue, NewJob, Piece, Publish,
+    QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError, result_ttl_of,
 };
+use wiber_protocol::job::FLOWS_FORMAT;
 
 use crate::{clients::library::Program, count::Count, say, topic_names::FLOWS, world::oracle::Report};
 
@@ -17,7 +18,7 @@ pub(super) const ACK_TIMEOUT_MS: u64 = 400;
 /// The name of a job's only wait.
 pub(super) const SIGNAL: &str = "go";
 
-enum Action {
+pub(super) enum Action {
     /// A step, with the job that it enqueues.
     Value(Vec<Publish>),
     Wait(Option<Duration>),
@@ -28,22 +29,24 @@ enum Action {
 }
 
 /// Why a run ends before its job is done.
-enum Exit {
+pub(super) enum Exit {
     /// The job sleeps, or the worker has given up a request.
     Leave,
     Fail,
     Reject,
+    /// A child of this join has no result.
+    Blame(String),
     Defer,
     Crash,
 }
 
 pub(super) struct Run<'a> {
     program: &'a Program,
-    group: Group,
+    pub group: Group,
     record: &'a RecordDetails,
     /// The queue and the offset.
     job: (&'static str, u64),
-    receipt: &'a str,
+    pub receipt: &'a str,
 }
 
 impl<'a> Run<'a> {
@@ -68,10 +71,10 @@ impl<'a> Run<'a> {
     pub(super) async fn work(self, knows_steps: bool) -> bool {
         let Self {
             program,
-            ref group,
             receipt,
             record,
             job,
+            ..
         } = self;
         say!(
             program.world(),
@@ -79,7 +82,7 @@ impl<'a> Run<'a> {
             "runs {} {job:?} with {receipt}",
             record.text
         );
-        let (actions, failure) = (self.actions(), JobFailure::new("a whim"));
+        let actions = self.actions();
         let ended = if knows_steps {
             Box::pin(self.handle(actions)).await
         } else if actions.is_empty() || program.dice.permille(100) {
@@ -87,13 +90,35 @@ impl<'a> Run<'a> {
         } else {
             Err(Exit::Defer)
         };
+        Box::pin(self.answer(ended)).await
+    }
+
+    /// Returns false if the worker crashes instead.
+    pub(super) async fn answer(&self, ended: Result<(), Exit>) -> bool {
+        let Self {
+            program,
+            group,
+            receipt,
+            record,
+            ..
+        } = self;
+        let failure = JobFailure::new("a whim");
         program.endure(match ended {
+            Ok(()) if result_ttl_of(record).is_none() => group.ack(receipt).await,
             Ok(()) => Box::pin(group.done(receipt, &JobValue::new(record.text.clone()), &[], None))
                 .await
                 .map(drop),
             Err(Exit::Leave) => Ok(()),
             Err(Exit::Fail) => group.fail(receipt, &failure).await,
             Err(Exit::Reject) => group.fail(receipt, &failure.reject()).await,
+            Err(Exit::Blame(join)) => {
+                let failure = if program.dice.permille(750) {
+                    failure.reject()
+                } else {
+                    failure
+                };
+                group.fail(receipt, &failure.join(join)).await
+            }
             Err(Exit::Defer) => {
                 group
                     .defer(receipt, Duration::from_millis(100), DeferScope::Job)
@@ -149,6 +174,11 @@ impl<'a> Run<'a> {
         (0..count).map(action).collect()
     }
 
+    /// Takes one action, unless its outcome is stored.
+    pub(super) async fn act(&self, name: &str, action: Action) -> Result<(), Exit> {
+        Box::pin(self.handle(vec![(name.to_owned(), action)])).await
+    }
+
     async fn handle(&self, actions: Vec<(String, Action)>) -> Result<(), Exit> {
         let stored = if self.record.steps {
             self.read(None).await?
@@ -193,13 +223,14 @@ impl<'a> Run<'a> {
         self.stumble().await
     }
 
-    async fn stumble(&self) -> Result<(), Exit> {
+    pub(super) async fn stumble(&self) -> Result<(), Exit> {
         let dice = &self.program.dice;
         match self.program.whim() {
             0..88 => sleep(dice.pause(0, 20)).await,
             88..91 => sleep(dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await,
-            91..94 => return Err(Exit::Fail),
-            94..98 => return Err(Exit::Reject),
+            // In a pair, only the features make jobs dead.
+            94..98 if self.program.world().settings().pairs.is_empty() => return Err(Exit::Reject),
+            91..98 => return Err(Exit::Fail),
             _ => return Err(Exit::Crash),
         }
         Ok(())
@@ -287,7 +318,7 @@ impl<'a> Run<'a> {
     }
 
     /// The values are so small that they fit into one page.
-    async fn read(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
+    pub(super) async fn read(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
         let page = self.group.steps(self.receipt, name, 0).await;
         Ok(self.program.endure(page).ok_or(Exit::Leave)?.steps)
     }
@@ -296,7 +327,7 @@ impl<'a> Run<'a> {
         Ok(self.read(Some(name)).await?.pop().and_then(|step| step.text))
     }
 
-    async fn read_children(&self, name: String) -> Result<(), Exit> {
+    pub(super) async fn read_children(&self, name: String) -> Result<(), Exit> {
         let (mut children, mut next) = (Vec::new(), Some(0));
         while let Some(from) = next {
             let query = ChildQuery {
@@ -310,13 +341,22 @@ impl<'a> Run<'a> {
             children.extend(page.children);
             next = page.next;
         }
-        let fails = children.iter().any(|child| child.state == JobStatus::Dead) && self.program.whim() >= 50;
+        let lacks_result = children.iter().any(|child| child.result.is_none());
         self.program.oracle().report_step(Report::Children {
             job: self.job,
-            name,
+            name: name.clone(),
             delivery: self.delivery(),
             children,
         });
-        if fails { Err(Exit::Reject) } else { Ok(()) }
+        // In a pair, a parent insists on all results as soon as a retry can bring them.
+        let insists = !self.program.world().settings().pairs.is_empty()
+            && self.program.oracle().log_format() >= FLOWS_FORMAT;
+        match self.program.whim() {
+            _ if lacks_result && insists => Err(Exit::Blame(name)),
+            // A worker of an older library does not name the join.
+            40..55 if lacks_result => Err(Exit::Reject),
+            55.. if lacks_result => Err(Exit::Blame(name)),
+            _ => Ok(()),
+        }
     }
 }

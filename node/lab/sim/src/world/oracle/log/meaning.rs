@@ -62,6 +62,9 @@ impl Inner {
         {
             world.count(Count::GroupsConverted);
         }
+        if matches!(change, Change::Upkeep(Upkeep::Format(6.., _))) && self.reference.log_format() == 5 {
+            world.count(Count::SwitchedFromFormat5);
+        }
         let mut applied = self
             .reference
             .apply(entry.log_id, stored.bytes.len() as u64, &change);

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 
 use wiber_protocol::{
-    job::{JobStatus, StepState},
     job_op::{NOTES_TOPIC, serial_at},
     jobs::{JobState, ListedJob},
 };
 use wiber_state::{Key, State};
 
-use super::{Job, Life, Steps, Wait, require};
-use crate::{count::Count, settings::Sweeps, topic_names::FLOWS, world::World};
+use super::{Job, Life, Steps, Wait, queues, require};
+use crate::{count::Count, settings::Sweeps, world::World};
 
 /// The values of all jobs are looked up once in this many batches.
 const BATCHES_PER_SEARCH: u64 = 16;
@@ -34,7 +33,7 @@ fn delay(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
 /// Returns the open and dead jobs of the groups, by queue and offset.
 fn list(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
     let mut all = BTreeMap::new();
-    for queue in FLOWS {
+    for queue in queues() {
         let (key, mut jobs) = (Key::queue(queue), Vec::new());
         let Some(group) = state.consumers.get(&key) else {
             continue;
@@ -64,13 +63,14 @@ impl Steps {
                 && state.delayed.get(&job.queue.into(), &job.id).is_some();
             let found = find(job).map(|listed| listed.state);
             self.follow_life(world, at, found.or(is_delayed.then_some(JobState::Waiting)))?;
-            if self.jobs[at].retried_at == self.batches {
-                self.reopen_join(world, at, state)?;
+            self.jobs[at].note_timeout(self.clock_ms);
+            if let Some(retry) = self.jobs[at].retry.take() {
+                self.reopen_joins(world, at, retry, state)?;
             }
         }
         for (at, delivery) in starts {
             let job = &mut self.jobs[at];
-            (job.delivery, job.has_receipt) = (delivery, job.life == Life::Open);
+            (job.delivery, job.has_receipt, job.blamed) = (delivery, job.life == Life::Open, None);
         }
         for at in 0..self.jobs.len() {
             self.check_sleep(
@@ -106,7 +106,7 @@ impl Steps {
     /// Checks the entry's deliveries, and returns the job and the number of each.
     fn check_starts(&mut self, world: &World, state: &State) -> Result<Vec<(usize, u64)>, String> {
         let (pulls, mut starts) = (std::mem::take(&mut self.pulls), Vec::new());
-        for queue in FLOWS {
+        for queue in queues() {
             let Some(group) = state.consumers.get(&Key::queue(queue)) else {
                 continue;
             };
@@ -148,6 +148,7 @@ impl Steps {
             .map(|join| &self.joins[join])
             .filter(|join| join.ends.is_none());
         let parent = join.map(|join| &self.jobs[join.parent]);
+        let retried_at = join.map_or(0, |join| join.reopened_at.max(self.jobs[join.parent].retried_at));
         let life = match (job.life, found) {
             (Life::Open | Life::Dead, None) => {
                 require(self.may_go(job), "a job has vanished", job)?;
@@ -161,8 +162,8 @@ impl Steps {
             (Life::Dead, Some(JobState::Dead)) => {
                 let is_forgotten = |parent: &Job| {
                     parent.life == Life::Open
-                        && parent.retried_at > job.changed_at
-                        && self.batches > parent.retried_at + slack(world)
+                        && retried_at > job.changed_at
+                        && self.batches > retried_at + slack(world)
                 };
                 return require(
                     !parent.is_some_and(is_forgotten),
@@ -171,10 +172,8 @@ impl Steps {
                 );
             }
             (Life::Dead, Some(_)) => {
-                let is_retried =
-                    |parent: &Job| parent.retried_at > 0 && self.batches <= parent.retried_at + slack(world);
                 require(
-                    parent.is_some_and(is_retried),
+                    retried_at > 0 && self.batches <= retried_at + slack(world),
                     "a dead job runs again by itself",
                     job,
                 )?;
@@ -185,31 +184,6 @@ impl Steps {
             (_, Some(_)) => return require(false, "a job is open again after its end", job),
         };
         self.jobs[at].pass(life, self.batches);
-        Ok(())
-    }
-
-    /// Checks that the retry of a dead job opens its last join again if that has dead children, and no other join.
-    fn reopen_join(&mut self, world: &World, at: usize, state: &State) -> Result<(), String> {
-        let job = &self.jobs[at];
-        for (step, _) in state.steps(job.queue, serial_at(job.offset.unwrap_or(0))) {
-            let Some(&place) = job.joins.get(&step.name) else {
-                continue;
-            };
-            let join = &mut self.joins[place];
-            let (mut may, mut must) = (false, false);
-            for (end, child) in join.ends.iter().flatten().zip(&join.children) {
-                let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
-                may |= is_last && child.may_show(*end, JobStatus::Dead);
-                must |= is_last && *end == Life::Dead && !child.is_purged;
-            }
-            if let Some(ends) = join.ends.take_if(|_| step.state == StepState::Open) {
-                require(may, "a retry opens a join that must stay complete", job)?;
-                world.count(Count::JoinReopened);
-                join.former_ends.insert(job.delivery, ends);
-            } else {
-                require(!must, "a retry leaves a join with dead children complete", job)?;
-            }
-        }
         Ok(())
     }
 
@@ -258,6 +232,10 @@ impl Steps {
         let is_in_time = delay(&mut job.wakes_since, is_due && sleeps, self.batches) < allowed;
         if sleeps {
             return require(!is_due || is_in_time, late, job);
+        }
+        // A new order can queue a sleeper behind a running job of its key. Its group then lists it as waiting.
+        if !is_due && self.rules.get(job.queue).is_some_and(|rules| rules.has_had_order) {
+            return Ok(());
         }
         require(is_due, early, job)?;
         world.count(count);

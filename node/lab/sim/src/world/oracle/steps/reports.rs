@@ -5,7 +5,7 @@ use wiber_protocol::{
     job_op::{NOTES_TOPIC, serial_at},
 };
 
-use super::{Life, Steps, Wait};
+use super::{Job, Life, Steps, Wait};
 use crate::{
     count::Count,
     world::{World, oracle::Oracle},
@@ -44,6 +44,27 @@ pub(crate) enum Need {
     Signal,
     /// The job is dead.
     Operator,
+}
+
+/// What the known part of the log says about a job.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sight {
+    /// `None` unless the job is open or dead.
+    pub need: Option<Need>,
+    pub has_run: bool,
+    pub values: usize,
+    pub waits: usize,
+    pub timeouts: u64,
+}
+
+impl Job {
+    fn need(&self) -> Option<Need> {
+        (!self.is_over()).then(|| match self.life {
+            Life::Dead => Need::Operator,
+            _ if self.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => Need::Signal,
+            _ => Need::Nothing,
+        })
+    }
 }
 
 impl Steps {
@@ -85,9 +106,12 @@ impl Steps {
             } => {
                 let parent = find(*job)?;
                 let join = &self.joins[*parent.joins.get(name)?];
-                let former = join.former_ends.range(*delivery..).next();
-                let ends = former.map(|(_, ends)| ends).or(join.ends.as_ref())?;
-                let mut all = (0..).zip(children).zip(ends.iter().zip(&join.children));
+                let former = join.former.range(*delivery..).next();
+                let (ends, places) = match former {
+                    Some((_, (ends, places))) => (ends, places),
+                    None => (join.ends.as_ref()?, &join.children),
+                };
+                let mut all = (0..).zip(children).zip(ends.iter().zip(places));
                 let are_right = all.all(|((position, shown), (end, child))| {
                     let child = &self.jobs[*child];
                     world.count(match shown.state {
@@ -99,7 +123,8 @@ impl Steps {
                     // A child's result is its data.
                     let has_result =
                         shown.result.as_ref() == (shown.state == JobStatus::Done).then_some(&child.body);
-                    let is_excused = shown.result_missing.is_some() && (child.is_purged || parent.is_over());
+                    let is_excused = shown.result_missing.is_some()
+                        && (child.is_purged || child.lacks_result || parent.is_over() || join.is_inherited);
                     shown.position == position
                         && child.may_show(*end, shown.state)
                         && (has_result || is_excused)
@@ -128,22 +153,40 @@ impl Oracle {
     /// Returns the queue and the id of each job that is open or dead.
     pub(crate) fn open_flows(&self) -> Vec<(&'static str, String, Need)> {
         let inner = self.0.lock();
-        let jobs = inner.steps.jobs.iter().filter(|job| !job.is_over());
-        jobs.map(|job| {
-            let need = match job.life {
-                Life::Dead => Need::Operator,
-                _ if job.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => Need::Signal,
-                _ => Need::Nothing,
-            };
-            (job.queue, job.id.clone(), need)
+        let jobs = inner.steps.jobs.iter();
+        jobs.filter_map(|job| job.need().map(|need| (job.queue, job.id.clone(), need)))
+            .collect()
+    }
+
+    /// Describes the newest job with this id.
+    pub(crate) fn sight(&self, queue: &str, id: &str) -> Sight {
+        let inner = self.0.lock();
+        let job = inner
+            .steps
+            .jobs
+            .iter()
+            .rfind(|job| job.queue == queue && job.id == id);
+        job.map_or_else(Sight::default, |job| Sight {
+            need: job.need(),
+            has_run: job.has_run,
+            values: job.values.len(),
+            waits: job.waits.len(),
+            timeouts: job.timeouts,
         })
-        .collect()
     }
 
     /// Describes what must still happen before the simulation ends. The operator deletes the queues after their last job.
     pub(crate) fn step_debt(&self) -> Option<String> {
         let inner = self.0.lock();
         let (steps, state) = (&inner.steps, &inner.reference);
+        let is_trapped = |job: &&Job| {
+            job.life == Life::Open
+                && job.lease.is_none()
+                && steps.parent_of(job).is_some_and(|parent| parent.shares_key(job))
+        };
+        if let Some(child) = steps.jobs.iter().find(is_trapped) {
+            return Some(format!("a parent and its child wait for each other: {child:?}"));
+        }
         if let Some(job) = steps.jobs.iter().rfind(|job| !job.is_over()) {
             return Some(format!("a job does not end: {job:?}"));
         }

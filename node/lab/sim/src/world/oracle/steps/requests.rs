@@ -1,13 +1,13 @@
 //! Works out the answer that each step, wait, piece of a join and signal must get, and compares the reference's outcome with it.
 
 use wiber_protocol::{
-    job::Stepped,
+    job::{FLOWS_FORMAT, Stepped},
     job_op::{JobOutcome, Piece, SignalOp, StepAction, StepOp, StepRefusal, serial_at},
     record::Record,
     rpc::PublishOutcome,
     work_op::WorkOutcome,
 };
-use wiber_state::fingerprint;
+use wiber_state::{State, fingerprint};
 
 use super::{Job, Join, Life, Steps, Wait, require, text_of};
 use crate::{count::Count, world::World};
@@ -16,6 +16,19 @@ type Answer = Result<Stepped, StepRefusal>;
 
 fn is_stored(outcome: PublishOutcome) -> bool {
     matches!(outcome, PublishOutcome::Published { .. })
+}
+
+/// Returns whether a message is stored, is delayed, or is a duplicate by its unique name.
+fn is_taken(outcome: PublishOutcome) -> bool {
+    is_stored(outcome)
+        || matches!(
+            outcome,
+            PublishOutcome::Job(JobOutcome::Delayed { .. } | JobOutcome::Kept { .. })
+        )
+}
+
+fn start_of(piece: Piece) -> usize {
+    usize::try_from(piece.from).unwrap_or(usize::MAX)
 }
 
 impl Job {
@@ -27,6 +40,9 @@ impl Job {
                 Some(Ok(Stepped::Stored))
             }
             PublishOutcome::Job(JobOutcome::Stepped(answer)) => Some(Ok(answer)),
+            PublishOutcome::Job(JobOutcome::StepRefused(
+                StepRefusal::BadChild | StepRefusal::ChildInOrder,
+            )) => None,
             PublishOutcome::Job(JobOutcome::StepRefused(refusal)) => Some(Err(refusal)),
             _ => None,
         }
@@ -52,8 +68,8 @@ impl Steps {
         &mut self,
         world: &World,
         op: &StepOp,
-        records: &[Record],
-        outcomes: &[PublishOutcome],
+        (records, outcomes): (&[Record], &[PublishOutcome]),
+        state: &State,
     ) -> Result<(), String> {
         let at = self
             .find(&op.queue, serial_at(op.receipt.offset))
@@ -92,39 +108,63 @@ impl Steps {
                 require(!is_lost, "a signal is lost", job)?;
                 (Ok(job.wait(world, &op.name, timeout_ms, self.clock_ms)), 0)
             }
-            StepAction::Join(piece) => self.piece(world, at, (op, piece), messages, answer)?,
+            StepAction::Join(piece) => {
+                self.piece(world, at, (op, piece), (messages, &outcomes[1..]), answer)?
+            }
             StepAction::Progress { .. } => (Ok(Stepped::Stored), 0),
         };
         let job = &mut self.jobs[at];
-        let mut stored = outcomes[1..].iter().enumerate();
-        if answer != expected || stored.any(|(position, outcome)| is_stored(*outcome) != (position >= first))
-        {
+        // `piece` has checked the messages before `first`, if they are the children of an open join.
+        let mut taken = outcomes[1..].iter().map(|outcome| is_taken(*outcome));
+        let are_right = if matches!(expected, Ok(Stepped::Stored | Stepped::Sleeping)) {
+            taken.skip(first).all(|is_so| is_so)
+        } else {
+            !taken.any(|is_so| is_so)
+        };
+        if answer != expected || !are_right {
             return Err(format!(
                 "{op:?} must get {expected:?} and store its messages from {first} on, but has {outcomes:?}: {job:?}"
             ));
         }
+        let serial = serial_at(op.receipt.offset);
+        let is_dropped = self.format >= FLOWS_FORMAT
+            && outcomes.contains(&PublishOutcome::Job(JobOutcome::Kept { serial }));
+        require(
+            !is_dropped,
+            "the next job of a step's own unique name is dropped",
+            job,
+        )?;
         job.has_receipt = matches!(answer, Ok(Stepped::Stored | Stepped::Known));
+        job.lease = job.lease.filter(|_| job.has_receipt);
         job.sleeps_in = (answer == Ok(Stepped::Sleeping)).then(|| op.name.clone());
-        for (message, outcome) in messages.iter().zip(&outcomes[1..]).skip(first) {
+        for (index, (message, outcome)) in messages.iter().zip(&outcomes[1..]).enumerate() {
             let child = self.jobs.len();
             self.apply(world, message, *outcome);
-            if let Some(&join) = self.jobs[at].joins.get(&op.name) {
-                self.joins[join].children.push(child);
+            if let (StepAction::Join(piece), true) = (op.action, is_stored(*outcome)) {
+                let join = self.jobs[at].joins[&op.name];
+                let children = &mut self.joins[join].children;
                 self.jobs[child].child_of = Some(join);
+                if let Some(place) = children.get_mut(start_of(piece) + op.known.len() + index) {
+                    let old = std::mem::replace(place, child);
+                    self.renew(world, [old, child], state);
+                } else {
+                    children.push(child);
+                }
             }
         }
         Ok(())
     }
 
-    /// Returns the right answer to a piece of a join, and the number of its messages that must not be stored.
+    /// Returns the right answer to a piece of a join, and the number of its messages that are children already.
     fn piece(
         &mut self,
         world: &World,
         parent: usize,
         (op, piece): (&StepOp, Piece),
-        messages: &[Record],
+        (messages, outcomes): (&[Record], &[PublishOutcome]),
         answer: Answer,
     ) -> Result<(Answer, usize), String> {
+        let count = self.joins.len();
         let at = *self.jobs[parent].joins.entry(op.name.clone()).or_insert_with(|| {
             self.joins.push(Join {
                 parent,
@@ -133,7 +173,7 @@ impl Steps {
             });
             self.joins.len() - 1
         });
-        if self.joins[at].ends.is_none() {
+        if at == count {
             self.jobs[parent].last_join = Some(at);
         }
         let (join, job) = (&self.joins[at], &self.jobs[parent]);
@@ -141,12 +181,14 @@ impl Steps {
             return Ok((Ok(Stepped::Known), messages.len()));
         }
         let children = || join.children.iter().map(|child| &self.jobs[*child]);
-        let from = usize::try_from(piece.from).unwrap_or(usize::MAX);
+        let from = start_of(piece);
         let sent = messages
             .iter()
-            .map(|child| fingerprint(&child.topic, None, &[], &child.body));
+            .map(|child| fingerprint(&child.topic, child.extras().key.as_deref(), &[], &child.body));
         let mut pairs = op.known.iter().copied().chain(sent).zip(children().skip(from));
-        if pairs.any(|(print, child)| print != fingerprint(child.queue, None, &[], child.body.as_bytes())) {
+        if pairs.any(|(print, child)| {
+            print != fingerprint(child.queue, child.key.as_deref(), &[], child.body.as_bytes())
+        }) {
             world.count(Count::OtherChildren);
             return Ok((Err(StepRefusal::OtherChildren), messages.len()));
         }
@@ -155,6 +197,18 @@ impl Steps {
         if has_new && from < join.children.len() {
             world.count(Count::ListResumed);
         }
+        let renewals = op
+            .known
+            .iter()
+            .map(|_| false)
+            .chain(outcomes.iter().copied().map(is_stored));
+        for (is_renewed, child) in renewals.zip(join.children.iter().skip(from)) {
+            self.check_renewal(at, *child, is_renewed)?;
+        }
+        let have_ended = children().all(|child| child.life != Life::Open || self.may_have_gone(child));
+        let ends = children().map(|child| child.life).collect();
+        self.joins[at].is_listed |= !piece.has_more;
+        self.joins[at].renews &= piece.has_more;
         if piece.has_more {
             return Ok((Ok(Stepped::Stored), first));
         }
@@ -163,17 +217,16 @@ impl Steps {
             return Ok((Ok(Stepped::Stored), first));
         }
         // A needless sleep is allowed here, because the audit demands its end.
-        if has_new || answer != Ok(Stepped::Stored) {
+        if has_new || outcomes.iter().copied().any(is_stored) || answer != Ok(Stepped::Stored) {
             return Ok((Ok(Stepped::Sleeping), first));
         }
-        let have_ended = children().all(|child| child.life != Life::Open || self.may_have_gone(child));
         require(have_ended, "a parent goes on before its children have ended", job)?;
         world.count(if job.child_of.is_some() {
             Count::NestedJoin
         } else {
             Count::JoinComplete
         });
-        self.joins[at].ends = Some(children().map(|child| child.life).collect());
+        self.joins[at].ends = Some(ends);
         Ok((answer, first))
     }
 

@@ -1,0 +1,318 @@
+//! Lets two features meet at one job. Each pair has a queue of its own, with a *meeting* as its producer and operator.
+//!
+//! The queue's main job runs until the meeting lets it go. Meanwhile the first feature begins, and then the second. Each
+//! beginning waits until the log or an answer shows the feature's effect, so faults can delay a meeting but cannot prevent it.
+//! If the first feature is a join, the second one acts on a child.
+
+mod handler;
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::sleep;
+use wiber_client::{
+    GroupChanges, GroupSetup, NewJob, OnDuplicate, OnExhausted, Order, QUEUE_GROUP, QueueChanges, Rate,
+    TopicAction, WorkError, WorkRefusal,
+};
+use wiber_protocol::job::FLOWS_FORMAT;
+
+use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_explained};
+use crate::{
+    clients::{Clients, TIMEOUT, library::Program},
+    cluster::Cluster,
+    count::Count,
+    feature::{Feature, Pair},
+    say,
+    topic_names::PAIRS,
+    wait::until,
+    world::oracle::{Need, Sight},
+};
+
+/// The ids of the main job and of its first child.
+const MAIN: &str = "main";
+const CHILD: &str = "child";
+/// The key of all jobs, and their unique name.
+const NAME: &str = "k";
+
+struct Meeting {
+    program: Program,
+    queue: &'static str,
+    pair: Pair,
+    /// How many features of the pair have begun.
+    begun: AtomicUsize,
+    /// Whether the handler must reject its job, so that the job holds its key.
+    rejects: AtomicBool,
+    /// Whether the handlers may end.
+    is_over: AtomicBool,
+}
+
+impl Clients {
+    pub(crate) fn start_pairs(cluster: &Cluster) -> Self {
+        let clients = Self::idle(cluster, 1);
+        tokio::spawn(clients.publisher(0).run());
+        for ((number, queue), pair) in (0..).zip(PAIRS).zip(&cluster.world.settings().pairs) {
+            let meeting = Meeting {
+                program: clients.flow_program("pair", number, true),
+                queue,
+                pair: *pair,
+                begun: AtomicUsize::new(0),
+                rejects: AtomicBool::new(false),
+                is_over: AtomicBool::new(false),
+            };
+            tokio::spawn(meeting.run());
+        }
+        clients
+    }
+}
+
+impl Meeting {
+    async fn run(self) {
+        let program = &self.program;
+        sleep(program.dice.pause(0, 6_000)).await;
+        self.declare().await;
+        tokio::select! {
+            biased;
+            () = Box::pin(self.direct()) => {}
+            () = Box::pin(self.serve()) => {}
+            () = Box::pin(self.serve()) => {}
+        }
+        while !program.change_flows(self.queue, TopicAction::Delete).await {
+            sleep(PAUSE).await;
+        }
+        program.world().count(Count::PairEnded);
+    }
+
+    async fn direct(&self) {
+        let (program, [first, second]) = (&self.program, self.pair);
+        self.configure(first).await;
+        let priority = i8::from(first == Feature::Priority);
+        self.enqueue(vec![self.job(MAIN).priority(priority)]).await;
+        self.await_job(MAIN, |job| job.has_run).await;
+        Box::pin(self.begin(first)).await;
+        if second.needs_handler() {
+            self.let_handler_run().await;
+        }
+        self.configure(second).await;
+        Box::pin(self.begin(second)).await;
+        say!(program.world(), program.name, "{first:?} has met {second:?}");
+        program.world().count(Count::PairMet);
+        if self.has(Feature::FullDisk) {
+            self.let_handler_run().await;
+        } else {
+            self.add_rivals(first, "late").await;
+        }
+        sleep(program.dice.pause(0, 4 * ACK_TIMEOUT_MS)).await;
+        self.is_over.store(true, Relaxed);
+        self.work_off().await;
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.pair.contains(&feature)
+    }
+
+    /// Returns the id of the job on which `feature` acts.
+    fn subject(&self, feature: Feature) -> &'static str {
+        if self.pair == [Feature::Join, feature] {
+            CHILD
+        } else {
+            MAIN
+        }
+    }
+
+    /// Returns a job with the options of both features. Its data is also its result.
+    fn job(&self, id: &str) -> NewJob {
+        let padding = ".".repeat(match (self.has(Feature::FullDisk), id) {
+            (false, _) => 0,
+            // The reserve has no room for this result.
+            (true, CHILD) => 200_000,
+            (true, _) => 600,
+        });
+        let job = NewJob::new(format!("{id}{padding}")).id(id).key(NAME);
+        self.pair.iter().fold(job, |job, feature| match feature {
+            Feature::Unique => job.unique(NAME),
+            Feature::Replace => job.unique(NAME).on_duplicate(OnDuplicate::Replace),
+            Feature::Priority => job.priority(-1),
+            Feature::Limits => job.keep_result(Duration::ZERO),
+            _ => job,
+        })
+    }
+
+    /// Begins a feature, and waits for its effect.
+    async fn begin(&self, feature: Feature) {
+        let (program, id) = (&self.program, self.subject(feature));
+        say!(
+            program.world(),
+            program.name,
+            "begins {feature:?} in {}",
+            self.queue
+        );
+        self.begun.fetch_add(1, Relaxed);
+        match feature {
+            Feature::Step => self.await_job(id, |job| job.values > 0).await,
+            Feature::Join => self.await_job(CHILD, |job| job.has_run).await,
+            Feature::Signal => self.await_job(id, |job| job.waits > 0).await,
+            Feature::HeldKeys => {
+                self.rejects.store(true, Relaxed);
+                self.await_job(id, |job| job.need == Some(Need::Operator)).await;
+                self.rejects.store(false, Relaxed);
+            }
+            Feature::Timeout => {
+                let before = self.sight(id).timeouts;
+                self.await_job(id, |job| job.timeouts > before).await;
+            }
+            Feature::FullDisk => {
+                program.world().count(Count::PairAwaitsFullDisk);
+                until(|| program.clients.cluster.is_full()).await;
+            }
+            Feature::Cancel => {
+                let job = program.client.job(self.queue, program.dice.pick(&[id, MAIN]));
+                while program.endure(job.cancel().await).is_none() {
+                    sleep(PAUSE).await;
+                }
+            }
+            // These act through their rivals.
+            Feature::Unique | Feature::Replace | Feature::Priority | Feature::Order | Feature::Limits => {}
+        }
+        self.add_rivals(feature, "early").await;
+    }
+
+    /// Enqueues the jobs that `feature` must drop, replace, sort or hold back.
+    async fn add_rivals(&self, feature: Feature, round: &str) {
+        let [one, other] = ["a", "b"].map(|letter| format!("{round}-{feature:?}-{letter}"));
+        let plain = |id: &str| NewJob::new(id.to_owned()).id(id).key(NAME);
+        let jobs = match feature {
+            Feature::Unique => vec![self.job(&one).on_duplicate(OnDuplicate::Keep)],
+            Feature::Replace => vec![self.job(&one), self.job(&other)],
+            Feature::Priority => vec![plain(&one).priority(-2), plain(&other).priority(2)],
+            Feature::Order | Feature::HeldKeys | Feature::Limits => vec![plain(&one), plain(&other)],
+            _ => return,
+        };
+        self.enqueue(jobs).await;
+    }
+
+    /// Wakes or retries the main job, if the first feature has made it sleep or die.
+    async fn let_handler_run(&self) {
+        if self.pair == [Feature::HeldKeys, Feature::Signal] {
+            self.program.signal_flow(self.queue, MAIN.to_owned()).await;
+        }
+        while let Some(need @ (Need::Signal | Need::Operator)) = self.sight(MAIN).need {
+            self.help(MAIN.to_owned(), need).await;
+        }
+    }
+
+    /// Signals and retries the queue's jobs until all have ended.
+    async fn work_off(&self) {
+        loop {
+            self.program.clients.cluster.look();
+            let mut jobs = self.program.oracle().open_flows();
+            jobs.retain(|(queue, ..)| *queue == self.queue);
+            let first = jobs.into_iter().min_by_key(|(.., need)| *need == Need::Nothing);
+            let Some((_, id, need)) = first else { return };
+            self.help(id, need).await;
+        }
+    }
+
+    async fn help(&self, id: String, need: Need) {
+        let (program, job) = (&self.program, self.program.client.job(self.queue, &id));
+        match need {
+            Need::Nothing => {}
+            Need::Signal => program.signal_flow(self.queue, id).await,
+            Need::Operator => {
+                // The job that has taken the unique name waits for the key of this job.
+                if program.endure(job.retry().await).is_some_and(|of| of.skipped > 0) {
+                    program.endure(job.cancel().await);
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+
+    fn sight(&self, id: &str) -> Sight {
+        self.program.oracle().sight(self.queue, id)
+    }
+
+    async fn await_job(&self, id: &str, holds: impl Fn(Sight) -> bool) {
+        until(|| holds(self.sight(id))).await;
+    }
+
+    async fn enqueue(&self, jobs: Vec<NewJob>) {
+        let program = &self.program;
+        let jobs: Vec<_> = jobs.into_iter().map(|job| job.to(self.queue)).collect();
+        while let Err(refused) = Box::pin(program.client.send_batch(&jobs, TIMEOUT)).await {
+            if is_explained(&refused.error) {
+                sleep(PAUSE).await;
+            } else if self.is_ordered() && refused.to_string().contains("bad_priority") {
+                return program.world().count(Count::PriorityRefused);
+            } else {
+                return program.fail(&format!("{:?}: {refused}", self.pair));
+            }
+        }
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.pair.into_iter().any(Feature::is_ordered)
+    }
+
+    async fn declare(&self) {
+        let (program, mut changes) = (&self.program, QueueChanges::default());
+        changes.keep_done_ms = Some(program.dice.pick(&[0, 600_000]));
+        let group = &mut changes.group;
+        (group.ack_timeout_ms, group.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(1_000));
+        (group.backoff_ms, group.lanes) = (Some(vec![0]), Some(program.dice.pick(&[0, 1])));
+        while (program.allow(program.client.declare_queue(self.queue, changes.clone()).await)).is_none() {
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Changes the queue's settings for `feature`. Around a join, the order may be turned off again. In log format 5, parent and
+    /// child then wait for each other until the switch.
+    async fn configure(&self, feature: Feature) {
+        let (program, mut changes) = (&self.program, GroupChanges::default());
+        let is_older = program.oracle().log_format() < FLOWS_FORMAT;
+        match feature {
+            Feature::Order => changes.order = Some(Order::Key),
+            Feature::HeldKeys => {
+                (changes.order, changes.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
+            }
+            Feature::Limits => {
+                let rate = Rate {
+                    count: 1,
+                    per_ms: 100,
+                };
+                (changes.max_running, changes.rate) = (Some(Some(1)), Some(Some(rate)));
+            }
+            _ => {}
+        }
+        self.set(changes).await;
+        let ends_order = match self.pair {
+            [Feature::Join, _] => feature.is_ordered() && is_older,
+            [first, _] => feature == Feature::Join && first.is_ordered() && program.dice.permille(500),
+        };
+        if ends_order && program.world().settings().reaches_newest_format() {
+            let mut changes = GroupChanges::default();
+            (changes.order, changes.on_exhausted) = (Some(Order::None), Some(OnExhausted::DeadLetter));
+            self.set(changes).await;
+        }
+    }
+
+    /// The long deadline avoids an unknown outcome, whose request could take effect after the next change.
+    async fn set(&self, changes: GroupChanges) {
+        if changes == GroupChanges::default() {
+            return;
+        }
+        let (program, setup) = (&self.program, GroupSetup::from(changes));
+        let group = (program.client.group(self.queue, QUEUE_GROUP)).deadline(Duration::from_mins(1));
+        loop {
+            match group.set(&setup).await {
+                Ok(_) => return,
+                Err(WorkError::Refused(WorkRefusal::BadSettings, _)) if self.pair[0] == Feature::Join => {
+                    return program.world().count(Count::OrderRefused);
+                }
+                failed => _ = program.endure(failed),
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

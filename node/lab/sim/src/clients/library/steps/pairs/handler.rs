@@ -1,0 +1,136 @@
+//! The workers of a meeting. The handler of the main job or its first child does its part of each feature that begins, and
+//! extends its job meanwhile. All other jobs end at once.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use tokio::time::sleep;
+use wiber_client::{NewJob, Piece, QUEUE_GROUP, Step, Stepped, WorkError, WorkRefusal};
+
+use super::{CHILD, MAIN, Meeting};
+use crate::{
+    clients::library::steps::handler::{ACK_TIMEOUT_MS, Action, Exit, Run, SIGNAL},
+    count::Count,
+    feature::Feature,
+};
+
+const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
+/// A cancelled handler goes on for this many extensions, which is longer than its deadline.
+const LAST_EXTENSIONS: u32 = 5;
+/// The names of the join whose children have the options of the pair, and of the join that follows its refusal.
+const JOIN: &str = "parts";
+const PLAIN_JOIN: &str = "plain";
+
+impl Meeting {
+    /// Never returns.
+    pub(super) async fn serve(&self) {
+        let program = &self.program;
+        let group = program.client.group(self.queue, QUEUE_GROUP);
+        loop {
+            // A late extension is accepted only while no other worker takes the job.
+            let longest_ms = if self.has(Feature::Timeout) {
+                3 * ACK_TIMEOUT_MS
+            } else {
+                60
+            };
+            sleep(program.dice.pause(1, longest_ms)).await;
+            let pulled = group
+                .pull(
+                    1,
+                    Duration::from_millis(if self.has(Feature::Timeout) { 100 } else { 2_000 }),
+                )
+                .await;
+            for job in program.endure(pulled).unwrap_or_default() {
+                let run = Run::new(program, self.queue, &job);
+                let ended = if [MAIN, CHILD].contains(&job.id.as_str()) {
+                    Box::pin(self.handle(&run, &job.id)).await
+                } else {
+                    run.stumble().await
+                };
+                Box::pin(run.answer(ended)).await;
+            }
+        }
+    }
+
+    async fn handle(&self, run: &Run<'_>, id: &str) -> Result<(), Exit> {
+        let mut handled = 0;
+        loop {
+            while handled < self.begun.load(Relaxed) {
+                if self.subject(self.pair[handled]) == id {
+                    self.take_part(run, self.pair[handled]).await?;
+                }
+                handled += 1;
+            }
+            if self.is_over.load(Relaxed) {
+                break;
+            }
+            if self.pair[..handled].contains(&Feature::Timeout) && self.program.dice.permille(300) {
+                sleep(self.program.dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await;
+            }
+            self.extend(run).await?;
+        }
+        if self.has(Feature::Step) {
+            run.act("last", Action::Value(Vec::new())).await?;
+        }
+        run.stumble().await
+    }
+
+    async fn take_part(&self, run: &Run<'_>, feature: Feature) -> Result<(), Exit> {
+        let action = match feature {
+            Feature::Step => ("first", Action::Value(vec![self.job("next").to(self.queue)])),
+            Feature::Signal => {
+                let timeout = self
+                    .has(Feature::Timeout)
+                    .then(|| self.program.dice.pause(1, 700));
+                (SIGNAL, Action::Wait(timeout))
+            }
+            Feature::Join => return Box::pin(self.join(run)).await,
+            Feature::HeldKeys if self.rejects.load(Relaxed) => return Err(Exit::Reject),
+            _ => return Ok(()),
+        };
+        run.act(action.0, action.1).await
+    }
+
+    /// Lists children with the options of the pair, or plain children if the cluster refuses those.
+    async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
+        let (program, ids) = (&self.program, [CHILD, "sibling"]);
+        // Log format 5 lets a later order trap a child that has a key.
+        let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
+        if is_safe && run.read(Some(PLAIN_JOIN)).await?.is_empty() {
+            let piece = Piece {
+                from: 0,
+                has_more: false,
+                is_detached: false,
+            };
+            let step = Step::join(JOIN, piece, ids.map(|id| self.job(id).to(self.queue)));
+            let may_refuse = self.is_ordered() || self.has(Feature::Unique) || self.has(Feature::Replace);
+            match Box::pin(run.group.step(run.receipt, &step)).await {
+                Err(WorkError::Refused(WorkRefusal::StepRefused, _)) if may_refuse => {
+                    program.world().count(Count::ChildRefused);
+                }
+                Ok(Stepped::Stored | Stepped::Known) => return run.read_children(JOIN.to_owned()).await,
+                other => {
+                    program.endure(other);
+                    return Err(Exit::Leave);
+                }
+            }
+        }
+        let join = Action::Join {
+            children: ids.map(|id| NewJob::new(id).id(id).to(self.queue)).into(),
+            is_detached: false,
+        };
+        run.act(PLAIN_JOIN, join).await
+    }
+
+    /// Keeps the job for a moment. After a cancellation, the handler takes its time to stop, as one in a long call does.
+    async fn extend(&self, run: &Run<'_>) -> Result<(), Exit> {
+        for _ in 0..LAST_EXTENSIONS {
+            let extended = run.group.extend(run.receipt).await;
+            sleep(EXTENSION_PAUSE).await;
+            if extended != Err(WorkError::Cancelled) {
+                self.program.endure(extended).ok_or(Exit::Leave)?;
+                return run.stumble().await;
+            }
+        }
+        Err(Exit::Fail)
+    }
+}

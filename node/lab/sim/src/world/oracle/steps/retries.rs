@@ -1,0 +1,113 @@
+//! Checks that one retry of a parent repairs its children: which joins open again, and which children are stored anew.
+
+use wiber_protocol::{
+    job::{FLOWS_FORMAT, JobStatus, StepState},
+    job_op::{HEADER_FAILED_JOIN, serial_at},
+    jobs::HEADER_RESULT_ERROR,
+    record::Record,
+};
+use wiber_state::State;
+
+use super::{Life, Steps, require};
+use crate::{count::Count, world::World};
+
+/// In which state a job was retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Retry {
+    OfDead,
+    /// The account does not know whether the last attempt has failed or timed out, so no join must open.
+    InBackoff,
+}
+
+impl Steps {
+    /// Follows a stored result or error of the job `at`.
+    pub(super) fn follow_note(&mut self, at: usize, note: &Record) {
+        let job = &mut self.jobs[at];
+        for (header, value) in &note.headers {
+            job.lacks_result |= header == HEADER_RESULT_ERROR;
+            if header == HEADER_FAILED_JOIN && self.format >= FLOWS_FORMAT {
+                job.blamed = job.joins.get(value).copied();
+            }
+        }
+    }
+
+    /// Checks that a retry opens the join that the job's error names, and its last join if that has dead children, and no other.
+    pub(super) fn reopen_joins(
+        &mut self,
+        world: &World,
+        at: usize,
+        retry: Retry,
+        state: &State,
+    ) -> Result<(), String> {
+        let job = &self.jobs[at];
+        for (step, _) in state.steps(job.queue, serial_at(job.offset.unwrap_or(0))) {
+            let Some(&place) = job.joins.get(&step.name) else {
+                continue;
+            };
+            let join = &mut self.joins[place];
+            let is_blamed = job.blamed == Some(place) && join.ends.is_some();
+            let (mut may, mut must) = (is_blamed, false);
+            for (end, child) in join.ends.iter().flatten().zip(&join.children) {
+                let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
+                // A join that has ended a second time is later than the joins that were stored before that.
+                may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
+                must |= is_last && *end == Life::Dead && !child.is_purged;
+            }
+            if let Some(ends) = join.ends.take_if(|_| step.state == StepState::Open) {
+                require(may, "a retry opens a join that must stay complete", job)?;
+                world.count(Count::JoinReopened);
+                join.former
+                    .entry(job.delivery)
+                    .or_insert((ends, join.children.clone()));
+                (join.renews, join.reopened_at) = (is_blamed, self.batches);
+            } else if retry == Retry::OfDead {
+                require(!is_blamed, "a retry leaves the join of the error complete", job)?;
+                require(!must, "a retry leaves a join with dead children complete", job)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks whether a parent that lists the child `at` again has rightly stored it anew, or rightly not.
+    pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
+        let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
+        let must = child.lacks_result || matches!(child.life, Life::Cancelled | Life::Gone);
+        if is_renewed {
+            let may = must || self.may_have_gone(child) || self.joins[join].is_inherited;
+            require(renews && may, "a child is stored twice", child)
+        } else {
+            require(
+                !(renews && must),
+                "a child without a result does not run again",
+                child,
+            )
+        }
+    }
+
+    /// Lets the job `new` take the place of the child `old`. It inherits the steps, unless these have gone with the old data.
+    pub(super) fn renew(&mut self, world: &World, [old, new]: [usize; 2], state: &State) {
+        world.count(Count::ChildRenewed);
+        let [former, job] = self
+            .jobs
+            .get_disjoint_mut([old, new])
+            .expect("these are two jobs");
+        former.child_of = None;
+        if former.lacks_result && !former.is_purged {
+            world.count(Count::DroppedResultRenewed);
+        }
+        if state
+            .steps(job.queue, serial_at(job.offset.unwrap_or(0)))
+            .is_empty()
+        {
+            return;
+        }
+        (job.values, job.waits) = (former.values.clone(), former.waits.clone());
+        (job.signals, job.joins) = (former.signals.clone(), former.joins.clone());
+        (job.notes, job.last_join) = (std::mem::take(&mut former.notes), former.last_join);
+        for place in job.joins.values() {
+            let join = &mut self.joins[*place];
+            (join.parent, join.reopened_at, join.is_inherited) = (new, self.batches, true);
+            join.renews = join.is_listed && join.ends.is_none();
+        }
+    }
+}
