@@ -49,9 +49,12 @@ pub(crate) fn value(
     ))
 }
 
-/// Combines the keys `error` and `error_kind`.
-pub(crate) fn failure(error: Option<String>, kind: Option<&str>) -> JobFailure {
-    JobFailure::new(error.unwrap_or_default()).kind(kind)
+/// Combines the keys `error`, `error_kind` and `join`.
+pub(crate) fn failure(error: Option<String>, kind: Option<&str>, join: Option<&str>) -> JobFailure {
+    join.into_iter().fold(
+        JobFailure::new(error.unwrap_or_default()).kind(kind),
+        JobFailure::join,
+    )
 }
 
 /// Acknowledges a job, with its result and its messages.

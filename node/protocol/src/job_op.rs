@@ -4,7 +4,9 @@ mod step;
 
 use std::sync::Arc;
 
-pub use self::step::{OTHER_CHILDREN, Piece, Reported, SignalOp, StepAction, StepOp, StepRefusal};
+pub use self::step::{
+    OTHER_CHILDREN, Piece, Reported, SignalOp, StepAction, StepOp, StepRefusal, split_message_number,
+};
 use crate::{
     codec::Compact,
     job::{Steering, Stepped, WorkerInfo},
@@ -17,6 +19,8 @@ pub const NOTES_TOPIC: &str = "job notes";
 /// The headers of notes. A result that was not stored has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
+/// On an error: the name of the join whose children have caused it.
+pub const HEADER_FAILED_JOIN: &str = "failed-join";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobOp {

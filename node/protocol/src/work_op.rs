@@ -196,6 +196,8 @@ pub enum WorkOutcome {
     NoLane,
     /// More than [`crate::lanes::MAX_SPECIAL_LANES`] lanes would have settings of their own.
     TooManyLanes,
+    /// The queue cannot get the order by key, because parents may still wait for children that have keys.
+    KeyedChildren,
 }
 
 /// Why a receipt is not current.

@@ -28,7 +28,7 @@ use wiber_protocol::{
 };
 
 use self::{
-    admission::{Claims, is_duplicate, terms_of},
+    admission::{Author, Claims, is_duplicate, terms_of},
     finish::Finish,
     jobs::Answered,
 };
@@ -295,6 +295,9 @@ impl State {
         match &op.action {
             WorkAction::Declare(changes) => return self.declare(origin, &key, changes),
             WorkAction::DeclareBy(by, changes) => return self.declare_by(origin, &key, *by, changes),
+            WorkAction::Define { changes, .. } if let Some(refusal) = self.order_refusal(&key, changes) => {
+                return refusal;
+            }
             WorkAction::ClaimCrash => return self.claim_crash(&key.topic),
             WorkAction::CrashReported { letter } => return self.crash_reported(&key.topic, *letter),
             _ => {}
@@ -362,8 +365,12 @@ impl State {
     }
 
     fn accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+        self.accept_from(None, origin, record)
+    }
+
+    fn accept_from(&mut self, author: Option<Author<'_>>, origin: Origin, record: &Record) -> PublishOutcome {
         match record.extras().delay {
-            _ if let Some(terms) = terms_of(record) => self.enqueue(origin, record, terms),
+            _ if let Some(terms) = terms_of(record) => self.enqueue(origin, record, terms, author),
             Some(delay) => self.delay(origin, record, Due::of(delay, self.clock_ms)),
             None => self.store(record),
         }

@@ -41,7 +41,7 @@ pub(crate) use self::{
     card::{Card, Claim, Crash, End, Run, Slot, digest},
     cards::{Cards, PageKey},
     figures::{Sighting, short_version},
-    joins::{Child, Chore, Join, Joins, Phase},
+    joins::{Child, Chore, Join, Joins, Outcome, Phase},
     labels::Labels,
     packed::{NotePlace, Packed},
     page::Times,

@@ -217,7 +217,11 @@ impl State {
         let mut applied = Applied::default();
         match change {
             Change::Nothing => {}
-            Change::Records(batch) => applied = self.apply_batch(log_id.index, entry_bytes, batch),
+            Change::Records(batch) => {
+                applied = self.apply_batch(log_id.index, entry_bytes, batch);
+                #[cfg(feature = "mutants")]
+                mutant::panic_if_asked(batch);
+            }
             Change::Membership(membership) => self.membership = (Some(log_id), membership.clone()),
             // From format 2 on, ignore this old kind of cut. It could delete records of topics that have their own
             // settings by now.

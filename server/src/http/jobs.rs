@@ -221,6 +221,8 @@ struct Nack {
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
+    /// The join whose children have caused the error. A retry of the job runs again those that have no result.
+    join: Option<String>,
 }
 
 from_params!(Nack {
@@ -228,6 +230,7 @@ from_params!(Nack {
     delay_ms: number_in(0..=MAX_DELAY_MS),
     error: text(),
     error_kind: text(),
+    join: text(),
 });
 
 async fn nack(
@@ -239,10 +242,12 @@ async fn nack(
         delay_ms,
         error,
         error_kind,
+        join,
     }): JsonBody<Nack>,
 ) -> Result<Json<Changed>, ApiError> {
     let group = gateway.messages.group(&names.0, &names.1)?;
-    let failure = worker::failure(error, error_kind.as_deref()).delay(delay_ms.map(Duration::from_millis));
+    let failure = worker::failure(error, error_kind.as_deref(), join.as_deref())
+        .delay(delay_ms.map(Duration::from_millis));
     group.fail(&receipt, &failure).await?;
     Ok(Changed::new(names, "nacked", receipt_offset(&receipt)))
 }
@@ -311,12 +316,15 @@ struct Reject {
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
+    /// The join whose children have caused the error. A retry of the job runs again those that have no result.
+    join: Option<String>,
 }
 
 from_params!(Reject {
     receipt: required_text(),
     error: text(),
     error_kind: text(),
+    join: text(),
 });
 
 async fn reject(
@@ -327,12 +335,16 @@ async fn reject(
         receipt,
         error,
         error_kind,
+        join,
     }): JsonBody<Reject>,
 ) -> Result<Json<Changed>, ApiError> {
     gateway
         .messages
         .group(&names.0, &names.1)?
-        .fail(&receipt, &worker::failure(error, error_kind.as_deref()).reject())
+        .fail(
+            &receipt,
+            &worker::failure(error, error_kind.as_deref(), join.as_deref()).reject(),
+        )
         .await?;
     Ok(Changed::new(names, "rejected", receipt_offset(&receipt)))
 }

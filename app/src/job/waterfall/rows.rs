@@ -68,7 +68,7 @@ fn step_row(at: usize, step: &JobStep, end_ms: i64, has_ended: bool) -> Row {
             ..step
                 .ended_ms
                 .unwrap_or(if is_open { end_ms } else { step.started_ms }),
-        is_open: is_open && !has_ended,
+        is_open: is_open && !has_ended && step.ended_ms.is_none(),
         value: (step.kind != StepKind::Join && matches!(step.state, StepState::Done | StepState::Early))
             .then_some(at),
     }

@@ -76,7 +76,7 @@ impl Replica {
                 None => {}
             }
             match view.result {
-                StoredResult::Note(offset) => notes.push(offset),
+                StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => notes.push(offset),
                 StoredResult::Released(offset) => results.push(offset),
                 StoredResult::None | StoredResult::NoRoom => {}
             }
@@ -110,7 +110,7 @@ impl Replica {
             }
             self.add_facts(&mut view, data.as_ref());
             let result = match view.result {
-                StoredResult::Note(offset) => record_at(&notes, offset),
+                StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => record_at(&notes, offset),
                 // Check that the result's key is the job's id. The topic may have restarted at offset 1, so the offset
                 // could belong to another job's result.
                 StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {

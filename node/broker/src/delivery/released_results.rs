@@ -61,7 +61,7 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let (begin_ms, end_ms) = view.lifetime_ms?;
     let is_missing = match view.result {
         StoredResult::Released(_) => false,
-        StoredResult::NoRoom | StoredResult::Note(_) => true,
+        StoredResult::NoRoom | StoredResult::Note(_) | StoredResult::EmptyNote(_) => true,
         StoredResult::None => view.is_enqueued && view.record.state == JobStatus::Done,
     };
     let has_own = state

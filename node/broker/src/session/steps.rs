@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use wiber_protocol::{
     job::{
         ChildJob, ChildPage, ChildQuery, JobRecord, JobRef, JobSignal, JobStatus, StepPage, StepsOf,
-        text_or_base64,
+        error_headline, text_or_base64,
     },
     job_op::{HEADER_CONTENT_TYPE, JobOp, JobOutcome, NOTES_TOPIC, SignalOp, serial_at},
     jobs::QUEUE_GROUP,
@@ -204,15 +204,28 @@ impl Session {
     }
 }
 
+/// Says why the result or the error of an ended child cannot be shown.
 fn lacks_result(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
+    child.error = (child.state == JobStatus::Dead).then(|| format!("its error is unknown: {cause}"));
+    child.error_cause.clone_from(&child.error);
 }
 
 /// Copies the id, the name and the result or error from `job` into `child`. `job.state` can differ from `child.state`
 /// if the child was retried after its join had completed.
 fn complete(child: &mut ChildJob, job: JobRecord) {
     (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
-    if child.state != JobStatus::Done {
+    if child.state == JobStatus::Dead && job.state != JobStatus::Dead && job.error.is_none() {
+        child.error = Some(format!(
+            "it was dead when the join ended, and is {} now",
+            job.state.word()
+        ));
+        child.error_cause.clone_from(&child.error);
+    } else if child.state != JobStatus::Done {
+        child.error_cause = job
+            .error
+            .as_deref()
+            .map(|error| error_headline(error, job.error_kind.as_deref()));
         (child.error, child.error_kind) = (job.error, job.error_kind);
     } else if job.state == JobStatus::Done {
         (child.result, child.result_base64) = (job.result, job.result_base64);

@@ -88,8 +88,11 @@ impl Batcher {
         results: &mut Results,
     ) {
         let (space, state) = (&*self.disk_space, &self.log_format.state);
-        if is_full || space.was_full_recently() {
-            results.fit(&state.read(), space, &mut submission.records, batch.log_bytes());
+        if (is_full || space.was_full_recently())
+            && !results.fit(&state.read(), space, &mut submission.records, batch.log_bytes())
+        {
+            space.note_starved();
+            return submission.finish(PublishResult::NoRoom);
         }
         if is_full {
             let purpose = purpose::of_records(&state.read(), &submission.records);

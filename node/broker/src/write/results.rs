@@ -3,13 +3,16 @@
 //! A result can be larger than its job. A worker sends the result either as a note after the acknowledgement, or as a
 //! message to `results.<queue>` in a finish. If the result does not fit, the leader stores a tombstone instead, with
 //! the cause in a header. It does not store an empty value, because older clients would mistake that for the result.
+//!
+//! A result is *awaited* if a parent job needs it. Such a result is the last to go: it may stay in the reserve, other
+//! results make way for it, and it waits until the ended jobs have been removed.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
-    job_op::HEADER_ERROR_KIND,
+    job_op::{HEADER_ERROR_KIND, HEADER_FAILED_JOIN},
     jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, RESULTS_PREFIX},
     record::Record,
     work_op::Verdict,
@@ -27,6 +30,10 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
 /// stores a tombstone in place of each result.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Like `PATIENCE`, for an awaited result. A full disk keeps ended jobs for ten seconds, and cleaning must follow.
+const PATIENCE_OF_PARENTS: Duration = Duration::from_secs(20);
+/// A shortage of space for awaited results is over once none has lacked space for this long.
+const END_OF_SHORTAGE: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// The minimum time between two warnings about job results that were not stored.
@@ -48,6 +55,7 @@ pub(super) fn is_small(result: &Record) -> bool {
     let headers = result
         .headers
         .iter()
+        .filter(|(name, _)| name != HEADER_FAILED_JOIN)
         .map(|(name, value)| name.len() + value.len());
     result.body.len() + headers.sum::<usize>() <= SMALL_BYTES
 }
@@ -68,8 +76,9 @@ fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
     let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
     note.body = format!("[… cut, because {CAUSE} …]\n{end}").into();
-    note.headers
-        .retain(|(name, kind)| name.len() + kind.len() + note.body.len() <= SMALL_BYTES);
+    note.headers.retain(|(name, kind)| {
+        name == HEADER_FAILED_JOIN || name.len() + kind.len() + note.body.len() <= SMALL_BYTES
+    });
 }
 
 /// Returns whether storing `result` would leave the disk full, even after all jobs of `queue` are done and cleaning has
@@ -94,13 +103,25 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 pub(super) struct Results {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
+    /// The same times for awaited results. A single result that fits does not reset them, or each little space that
+    /// cleaning frees would stall the queue again.
+    shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
 
 impl Results {
     /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` is the disk
-    /// space that the earlier records of the same batch will take.
-    pub(super) fn fit(&mut self, state: &State, space: &DiskSpace, records: &mut [Record], ahead_bytes: u64) {
+    /// space that the earlier records of the same batch will take. Returns false if `records` must be refused, because
+    /// an awaited result still waits for room.
+    pub(super) fn fit(
+        &mut self,
+        state: &State,
+        space: &DiskSpace,
+        records: &mut [Record],
+        ahead_bytes: u64,
+    ) -> bool {
+        self.shortage
+            .take_if(|(_, seen)| seen.elapsed() >= END_OF_SHORTAGE);
         let (mut needed_bytes, mut acknowledged) = (ahead_bytes, None);
         for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {
             let is_note = atomic[0].extras().note().is_some();
@@ -127,16 +148,43 @@ impl Results {
                 if (is_note || is_result(queue, record))
                     && !is_small(record)
                     && !mutant::is_broken(Mutant::ResultWaitsForRoom)
-                    && (would_keep_disk_full(state, space, queue, record)
-                        || self
-                            .has_waited_in_vain(space.budget(Purpose::LargeResult) >= needed_bytes + bytes))
                 {
-                    replace_by_tombstone(record);
-                    self.warn(queue);
+                    let is_awaited = (record.extras().note())
+                        .is_some_and(|(_, receipt)| state.is_awaited_child(queue, receipt.offset, None));
+                    let (stays, budget) = (
+                        would_keep_disk_full(state, space, queue, record),
+                        space.budget(Purpose::LargeResult),
+                    );
+                    let is_dropped = if is_awaited {
+                        // Results that cleaning cannot free must leave room for the steps and dead letters of the parents.
+                        let lacks_room =
+                            budget < needed_bytes + bytes + u64::from(stays) * space.smallest_step();
+                        if lacks_room && self.note_shortage() < PATIENCE_OF_PARENTS {
+                            return false;
+                        }
+                        lacks_room
+                    } else {
+                        stays
+                            || (self.shortage.is_some() && space.is_full())
+                            || self.has_waited_in_vain(budget >= needed_bytes + bytes)
+                    };
+                    if is_dropped {
+                        replace_by_tombstone(record);
+                        self.warn(queue);
+                    }
                 }
                 needed_bytes += record.size_bytes() as u64 + RECORD_BYTES;
             }
         }
+        true
+    }
+
+    /// Records that an awaited result lacks room. Returns how long that shortage has lasted.
+    fn note_shortage(&mut self) -> Duration {
+        let now = Instant::now();
+        let since = self.shortage.map_or(now, |(since, _)| since);
+        self.shortage = Some((since, now));
+        now - since
     }
 
     /// Records whether the current result `fits` into the reserve. Returns true once results have failed to fit for at

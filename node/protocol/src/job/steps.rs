@@ -65,6 +65,7 @@ pub struct JobStep {
     pub kind: StepKind,
     pub state: StepState,
     pub started_ms: i64,
+    /// A join ends with its last child, and a wait with its signal or timeout, even if the job then waits for a worker.
     pub ended_ms: Option<i64>,
     /// The step's value or the signal's data, if it is text. A job's record lists its steps without their values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,6 +127,9 @@ pub struct ChildJob {
     pub error: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_kind: Option<String>,
+    /// The line of `error` that says why the child has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_cause: Option<String>,
 }
 
 /// Some children of a join, by their positions.

@@ -143,6 +143,19 @@ pub enum StepRefusal {
         "signal_refused the job keeps 100 signals for which it has not waited yet: check their names, or send this one later"
     )]
     TooManySignals,
+    #[error(
+        "step_refused the children would delete their parent, because they have its key in a queue with keep_per_key: give them other keys"
+    )]
+    ChildReplacesParent,
+}
+
+/// Splits the ending ` (message <n>)` off the refusal of a step. `n` is the position of the refused message, from 0.
+pub fn split_message_number(line: &str) -> (&str, Option<usize>) {
+    let split = || {
+        let (refusal, number) = line.strip_suffix(')')?.rsplit_once(" (message ")?;
+        Some((refusal, Some(number.parse().ok()?)))
+    };
+    split().unwrap_or((line, None))
 }
 
 /// The error of a job that has died of [`StepRefusal::OtherChildren`].
@@ -157,5 +170,6 @@ wire! { Compact:
     enum StepRefusal [
         TooManySteps, TooLarge, TooManyOpenSteps, TooManySleepers, TooManyChildren, TooManyOpenChildren, TooDeep, BadChild,
         ChildInOrder, IdTaken, Gap, UnknowingWorker, OtherChildren, JobEnded, TimedOut, OtherSignal, TooManySignals,
+        ChildReplacesParent,
     ]
 }

@@ -131,6 +131,7 @@ impl Wire for WorkOutcome {
             Self::NeedsLanes => (10, 0),
             Self::NoLane => (11, 0),
             Self::TooManyLanes => (12, 0),
+            Self::KeyedChildren => (13, 0),
         };
         out.put_u8(tag);
         put_varint(out, number);
@@ -152,6 +153,7 @@ impl Wire for WorkOutcome {
             (10, _) => Self::NeedsLanes,
             (11, _) => Self::NoLane,
             (12, _) => Self::TooManyLanes,
+            (13, _) => Self::KeyedChildren,
             (5, _) => Self::HoldNeedsOrder,
             (6, _) => Self::TooManyMembers,
             (7, _) => Self::TooManyMarks,
@@ -255,6 +257,7 @@ mod tests {
             WorkOutcome::TooManyMarks,
             WorkOutcome::TooManyCancelled,
             WorkOutcome::TooManyRetrying,
+            WorkOutcome::KeyedChildren,
             WorkOutcome::NeedsLanes,
             WorkOutcome::NoLane,
             WorkOutcome::TooManyLanes,

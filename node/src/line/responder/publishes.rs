@@ -21,6 +21,9 @@ use crate::line::refusals;
 
 const TOPIC_BUSY: &str = "the topic is being deleted or restored, or has just had its last message, or too many purges are running: try again";
 
+/// A record after its commit: `((request, (topic, id)), outcome)`.
+type Answered<'a> = ((Option<&'a Request>, (&'a str, &'a str)), PublishOutcome);
+
 impl Responder<'_> {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the
     /// client still receives the records of its subscriptions.
@@ -67,16 +70,12 @@ impl Responder<'_> {
             match request {
                 Some(Request::Note) => {}
                 Some(Request::Step(queue, count)) => {
-                    // The first message with a refusal of its own is the cause, if the step has no other.
-                    let causes = records.by_ref().take(*count).filter(|(_, (_, of_message))| {
-                        outcome == PublishOutcome::BatchRefused && is_cause(*of_message)
-                    });
-                    match causes.min_by_key(|(at, _)| *at) {
-                        Some((_, ((request, (to, id)), cause))) => {
-                            self.answer_publish(request, to, id, cause, forwarded);
-                        }
-                        None => self.answer_step(queue, outcome),
-                    }
+                    let messages: Vec<_> = records
+                        .by_ref()
+                        .take(*count)
+                        .map(|(_, message)| message)
+                        .collect();
+                    self.answer_step(queue, outcome, &messages, forwarded);
                 }
                 Some(Request::Work(op)) => self.answer_work(topic, op, outcome),
                 Some(Request::Finish(group, count)) => {
@@ -101,11 +100,44 @@ impl Responder<'_> {
         }
     }
 
-    fn answer_step(&mut self, queue: &str, outcome: PublishOutcome) {
-        match outcome {
-            PublishOutcome::Published { .. } => JobReply::Step(Stepped::Stored).write(&mut self.out),
-            PublishOutcome::Job(JobOutcome::Stepped(answer)) => JobReply::Step(answer).write(&mut self.out),
-            refusal => refusals::group_change(refusal, (queue, QUEUE_GROUP), self.session, &mut self.out),
+    /// Answers a step and its messages with one line. If the id of a message has refused the step, and the refusal
+    /// does not identify that message, the line ends with the message's position.
+    fn answer_step(
+        &mut self,
+        queue: &str,
+        outcome: PublishOutcome,
+        messages: &[Answered<'_>],
+        forwarded: bool,
+    ) {
+        // The first message with a refusal of its own is the cause, if the step has no other.
+        let cause = messages.iter().position(|(_, of_message)| is_cause(*of_message));
+        let position = match (outcome, cause) {
+            (PublishOutcome::Published { .. }, _) => {
+                return JobReply::Step(Stepped::Stored).write(&mut self.out);
+            }
+            (PublishOutcome::Job(JobOutcome::Stepped(answer)), _) => {
+                return JobReply::Step(answer).write(&mut self.out);
+            }
+            (PublishOutcome::BatchRefused, Some(at)) => {
+                let ((request, (topic, id)), refusal) = messages[at];
+                self.answer_publish(request, topic, id, refusal, forwarded);
+                let with_id = messages
+                    .iter()
+                    .filter(|((_, (_, other)), _)| *other == id)
+                    .count();
+                cause.filter(|_| {
+                    with_id > 1 && matches!(refusal, PublishOutcome::Conflict | PublishOutcome::Expired)
+                })
+            }
+            _ => {
+                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out);
+                cause.filter(|_| matches!(outcome, PublishOutcome::Job(JobOutcome::StepRefused(_))))
+            }
+        };
+        if let Some(at) = position {
+            self.out.pop();
+            self.out
+                .extend_from_slice(format!(" (message {at})\n").as_bytes());
         }
     }
 

@@ -20,6 +20,15 @@ use crate::{
     ids::{content, without_trace},
 };
 
+/// The job whose finish or step carries a batch. New jobs of the batch may reuse that job's unique name.
+#[derive(Clone, Copy)]
+pub(super) struct Author<'a> {
+    pub queue: &'a str,
+    pub offset: u64,
+    /// Whether the batch ends the job. Otherwise a new job with the same unique name must wait for that end.
+    pub ends: bool,
+}
+
 /// The capacity that an atomic batch needs so far: for each limit, the total over the records that are already checked.
 #[derive(Default)]
 pub(super) struct Claims<'a> {
@@ -35,9 +44,7 @@ pub(super) struct Claims<'a> {
     /// number of non-delayed jobs that the batch will replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
-    /// `(queue, offset)` of the job that the batch acknowledges. New jobs of the batch may reuse that job's unique
-    /// name.
-    pub(super) finished: Option<(&'a str, u64)>,
+    pub(super) author: Option<Author<'a>>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. A new record can free
@@ -67,19 +74,19 @@ impl State {
     /// Checks an atomic batch. Returns `None` to store all its records, or else the outcome of each refused record. All
     /// expected offsets refer to the state before the batch. A duplicate job does not fail the batch. Records for which
     /// `is_optional` is true are not checked against the limits.
-    pub(super) fn batch_refusal(
+    pub(super) fn batch_refusal<'a>(
         &self,
-        records: &[Record],
-        finished: Option<(&str, u64)>,
+        records: impl IntoIterator<Item = &'a Record>,
+        author: Option<Author<'a>>,
         is_optional: impl Fn(&Record) -> bool,
     ) -> Option<Vec<PublishOutcome>> {
         let mut claims = Claims {
             is_batch: true,
-            finished,
+            author,
             ..Claims::default()
         };
         let mut ids = BTreeMap::new();
-        let refusals = records.iter().map(|record| {
+        let refusals = records.into_iter().map(|record| {
             let is_too_early = record.extras().delay.is_some() && !self.format.at_least(4);
             if Command::of(record) != Command::Publish || is_too_early {
                 Some(PublishOutcome::BatchRefused)
@@ -174,6 +181,12 @@ impl State {
             PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
             outcome => Some(outcome),
         }
+    }
+
+    /// Returns whether the same message is already stored under the id of `record`.
+    pub fn is_stored_message(&self, record: &Record) -> bool {
+        let known = self.repetition(record, self.topics.get(&record.topic));
+        matches!(known, Some(PublishOutcome::Duplicate { .. }))
     }
 
     fn exact_repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {

@@ -36,7 +36,8 @@ fn holds_letters(topic: &Topic) -> bool {
 impl State {
     pub(super) fn declare(&mut self, origin: Origin, key: &Key, changes: &QueueChanges) -> PublishOutcome {
         let name = &key.topic;
-        if let Some(refusal) = self.consumers.declaration_refusal(key, &changes.group) {
+        let refusal = self.consumers.declaration_refusal(key, &changes.group);
+        if let Some(refusal) = refusal.or_else(|| self.order_refusal(key, &changes.group)) {
             return refusal;
         }
         let mut settings = TopicPolicy::DEFAULT;

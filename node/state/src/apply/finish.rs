@@ -11,6 +11,7 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOutcome},
 };
 
+use super::admission::Author;
 use crate::{Command, Key, State, ids::content};
 
 /// The dedup window's scope for the messages of finishes. A separate scope keeps their ids from colliding with ordinary
@@ -80,10 +81,11 @@ impl State {
                 PublishOutcome::BatchRefused,
                 self.batch_refusal(
                     finish.messages,
-                    finish
-                        .key
-                        .is_queue()
-                        .then_some((&finish.key.topic, finish.receipt.offset)),
+                    finish.key.is_queue().then_some(Author {
+                        queue: &finish.key.topic,
+                        offset: finish.receipt.offset,
+                        ends: true,
+                    }),
                     |message| self.is_released_result(finish, message),
                 )?,
             ),

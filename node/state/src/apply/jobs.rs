@@ -9,6 +9,7 @@
 //! | `jobs/notes.rs` | results and errors |
 //! | `jobs/steps.rs` | steps, waits, signals and progress |
 //! | `jobs/children.rs` | joins, and what the end of a parent does to its children |
+//! | `jobs/retries.rs` | what the retry of a parent does to its children |
 //! | `jobs/steering.rs` | retrying and cancelling |
 //! | `jobs/restore.rs` | the notes and joins of a queue that comes back from a backup |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
@@ -20,6 +21,7 @@ mod enqueue;
 mod figures;
 mod notes;
 mod restore;
+mod retries;
 mod steering;
 mod steps;
 mod upkeep;
@@ -142,6 +144,7 @@ impl State {
             }
             JobEvent::Ended(state) => self.end_job(number, slot, state),
             JobEvent::Redriven => self.reopen(number, slot),
+            JobEvent::Retried => self.retry_failed_parent(number, slot),
             JobEvent::Dropped => {
                 // Cancel the job only if it is still dead. The job may have run again since it died, if the group's
                 // position was reset to an earlier offset.
@@ -186,6 +189,7 @@ impl State {
         if card.end.is_some() {
             self.reopen(number, slot);
         }
+        self.forget_blame(&card);
         self.check_start(number, slot.number(), &card);
         card
     }
@@ -297,6 +301,9 @@ impl State {
             self.pass_name_on(number, name);
         }
         self.jobs.tell_joins(&card);
+        if let Some(link) = card.parent.filter(|link| link.is_kept) {
+            self.date_join(link.join);
+        }
         // A child's card is kept for its parent, but the parent needs only the result. So drop the child's steps once
         // half of `MAX_OPEN_STEPS` is used, to leave room for open jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);

@@ -20,6 +20,7 @@ pub(crate) enum Era {
     Format3,
     Format4,
     Format5,
+    Format6,
 }
 
 impl Era {
@@ -28,7 +29,8 @@ impl Era {
             ..=2 => Self::Format2,
             3 => Self::Format3,
             4 => Self::Format4,
-            _ => Self::Format5,
+            5 => Self::Format5,
+            _ => Self::Format6,
         }
     }
 
@@ -122,6 +124,26 @@ impl Era {
     /// stored. Before log format 5, an unrelated deadline could make the consumer give up the message first.
     pub(crate) fn awaits_all_letters(self) -> bool {
         self >= Self::Format5
+    }
+
+    /// Whether a worker can extend a cancelled job, which then keeps its key and its unique name while it runs.
+    pub(crate) fn extends_cancelled_jobs(self) -> bool {
+        self >= Self::Format6 && !mutant::is_broken(Mutant::CancelledJobNotExtended)
+    }
+
+    /// Whether a job counts as running again if its worker extends it after a timeout.
+    pub(crate) fn revives_late_jobs(self) -> bool {
+        self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
+    }
+
+    /// Whether a redriven job keeps its receipt when a full disk excuses its first attempt.
+    pub(crate) fn keeps_excused_receipts(self) -> bool {
+        self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
+    }
+
+    /// Whether a sleeping job unlocks its key once `order: key` is turned off.
+    pub(crate) fn unlocks_sleepers(self) -> bool {
+        self >= Self::Format6 && !mutant::is_broken(Mutant::SleeperKeepsKey)
     }
 
     /// Returns the grace period after a worker's node is lost. Within that time, the worker can extend its jobs through

@@ -176,9 +176,9 @@ impl Pending {
 
     /// Returns whether the job accepts a worker's answer. False for a rejected job, a parked job, and a redriven job
     /// that is not delivered yet. Otherwise, a late acknowledgement by offset would undo the rejection, parking or
-    /// redrive.
-    pub(crate) fn is_open(&self) -> bool {
-        let is_unseen = self.copy.is_some() && self.attempts == 0;
+    /// redrive. If `trusts_receipt` is set, a job with a receipt counts as delivered even if its attempt was excused.
+    pub(crate) fn is_open(&self, trusts_receipt: bool) -> bool {
+        let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
 

@@ -59,6 +59,10 @@ pub(crate) enum Transition<'a> {
     Extended {
         due_ms: u64,
     },
+    /// Like `Extended`, for a job whose attempt seemed to be over. The job counts as running again.
+    Revived {
+        due_ms: u64,
+    },
     /// The worker of a cancelled job has stopped.
     Stopped,
     /// The worker has reported an error text. `None` removes the job's stored error.
@@ -109,6 +113,8 @@ pub(crate) enum Transition<'a> {
     Unqueued {
         due_ms: u64,
     },
+    /// A sleeping job stops holding the lock of its key, or waiting for that lock.
+    Unlocked,
     /// The job is due, and waits for the turn of its lane.
     Ready,
     /// The job is taken away from its holder, or out of its lane's list of due jobs. Nothing else about the job
@@ -153,6 +159,7 @@ impl Transition<'_> {
                 | Self::Deferred { .. }
                 | Self::Slept { .. }
                 | Self::Extended { .. }
+                | Self::Revived { .. }
                 | Self::Stopped
         )
     }
@@ -218,6 +225,12 @@ impl Transition<'_> {
                     job.error = None;
                 }
             }
+            Self::Revived { due_ms } => {
+                (job.failure, job.due_ms) = (None, due_ms);
+                if job.steps == Steps::SetAside {
+                    job.steps = Steps::Stored;
+                }
+            }
             Self::Stopped => job.failure = Some(Failure::Nacked),
             Self::Reported(error) => job.error = error.map(Into::into),
 
@@ -249,6 +262,7 @@ impl Transition<'_> {
             Self::Cleared => job.losses = 0,
             Self::Queued => job.place = Place::Queued,
             Self::Unqueued { due_ms } => (job.place, job.due_ms) = (Place::Waiting, due_ms),
+            Self::Unlocked => (job.place, job.key) = (Place::Waiting, None),
             Self::Ready => job.place = Place::Due,
             Self::Returned => {}
             Self::Sorted(lane) => job.lane = lane,

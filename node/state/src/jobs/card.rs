@@ -103,6 +103,9 @@ pub enum StoredResult {
     Released(u64),
     /// `results.<queue>` had no room for the result.
     NoRoom,
+    /// Like `Note`, for a result of no bytes. Any other note of no bytes only says why its result is missing. Cards
+    /// have this variant from log format 6 on.
+    EmptyNote(u64),
 }
 
 /// A job's claim to a unique name. The claim is released when the job ends, so a name cannot stay locked by mistake.
@@ -124,7 +127,7 @@ wire! { Compact:
     struct Run { attempt, worker, version, host, start_ms, end, error }
     struct End { state, clock_ms, date_ms, result, key, successor, crash }
     struct Crash { offers, due_ms }
-    enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom }
+    enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom, 4 => EmptyNote(offset) }
     struct Claim { name, series_ms, deadline_ms, held }
     enum Due { 0 => ClockMs(ms), 1 => ClusterUs(us) }
 }
@@ -281,7 +284,7 @@ impl Card {
 impl End {
     pub(crate) fn note(&self) -> Option<u64> {
         match self.result {
-            StoredResult::Note(offset) => Some(offset),
+            StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => Some(offset),
             _ => None,
         }
     }

@@ -7,7 +7,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use wiber_protocol::{codec::Compact, job::ChildCounts, jobs::JobState, wire};
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{Compact, DecodeError, Reader, Wire},
+    job::ChildCounts,
+    jobs::JobState,
+    put, wire,
+};
 
 use super::step::Link;
 use crate::{
@@ -34,6 +40,17 @@ pub(crate) struct Join {
     /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
     pub chore: Option<Chore>,
+    pub outcome: Outcome,
+}
+
+/// What a join stores only from log format 6 on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    /// The cluster time at which a child has last ended.
+    pub date_ms: Option<u64>,
+    /// Whether the parent's last attempt has failed because of these children. After a retry, this stays set until the
+    /// parent has listed them again.
+    pub is_blamed: bool,
 }
 
 /// The state of a join's parent.
@@ -69,10 +86,53 @@ pub(crate) struct Child {
 }
 
 wire! { Compact:
-    struct Join { parent, phase, counts, is_listed, is_complete, is_detached, chore }
-    enum Phase [Open, Ended, Removed]
+    struct Outcome { date_ms, is_blamed }
     struct Chore { next, due_ms }
     struct Child { number, offset, print, end }
+}
+
+/// A flag in the byte of a join's phase, set if an [`Outcome`] follows the other fields.
+const HAS_OUTCOME: u8 = 128;
+
+impl Wire for Join {
+    fn put(&self, out: &mut BytesMut) {
+        let has_outcome = self.outcome != Outcome::default();
+        put!(
+            out,
+            self.parent,
+            self.phase as u8 + HAS_OUTCOME * u8::from(has_outcome)
+        );
+        put!(
+            out,
+            self.counts,
+            self.is_listed,
+            self.is_complete,
+            self.is_detached,
+            self.chore
+        );
+        if has_outcome {
+            put!(out, self.outcome);
+        }
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        let (parent, byte) = (reader.get(what)?, reader.u8(what)?);
+        let phase = [Phase::Open, Phase::Ended, Phase::Removed].get(usize::from(byte % HAS_OUTCOME));
+        Ok(Self {
+            parent,
+            phase: *phase.ok_or(DecodeError::unknown(what, byte))?,
+            counts: reader.get(what)?,
+            is_listed: reader.get(what)?,
+            is_complete: reader.get(what)?,
+            is_detached: reader.get(what)?,
+            chore: reader.get(what)?,
+            outcome: if byte < HAS_OUTCOME {
+                Outcome::default()
+            } else {
+                reader.get(what)?
+            },
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -126,6 +186,11 @@ impl Join {
     /// Returns whether the parent has received the children's outcomes. The join then ignores later retries of a child.
     pub(crate) fn is_final(&self) -> bool {
         self.is_complete && !self.is_detached
+    }
+
+    /// Returns whether the children that lack results are stored anew when the parent lists them.
+    pub(crate) fn renews(&self) -> bool {
+        self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }
 
     /// Returns whether the children's cards must be kept. They are kept while the parent can still run, unless the join
@@ -208,8 +273,8 @@ impl Joins {
         }
     }
 
-    /// Appends a child to a join, and returns its position.
-    pub(crate) fn push(&mut self, id: u64, child: Child) -> u64 {
+    /// Appends a child to a join.
+    pub(crate) fn push(&mut self, id: u64, child: Child) {
         let position = self.all[&id].counts.total;
         let key = (id, position / PAGE_CHILDREN);
         if self
@@ -223,7 +288,15 @@ impl Joins {
             join.counts.total += 1;
             *count_of(&mut join.counts, child.end) += 1;
         });
-        position
+    }
+
+    /// Puts an open child in the place of another. The join must not be final.
+    pub(crate) fn replace(&mut self, link: Link, child: Child) {
+        self.note_end(link, None);
+        self.pages
+            .edit(&(link.join, link.position / PAGE_CHILDREN), |page| {
+                Arc::make_mut(page)[place_in_page(link.position)] = child;
+            });
     }
 
     /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.

@@ -169,12 +169,15 @@ impl State {
             .is_some_and(|card| card.is_enqueued)
     }
 
-    /// Returns whether the job at `offset` has the given `id` and is a child whose parent may still ask for its result.
-    pub fn is_awaited_child(&self, queue: &str, offset: u64, id: &str) -> bool {
+    /// Returns whether the job at `offset` is a child whose parent may still ask for its result. If `id` is given, the
+    /// job must have that id.
+    pub fn is_awaited_child(&self, queue: &str, offset: u64, id: Option<&str>) -> bool {
         self.jobs
             .number_of(queue)
             .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
-            .is_some_and(|card| card.id == id && card.parent.is_some_and(|link| link.is_kept))
+            .is_some_and(|card| {
+                id.is_none_or(|id| card.id == id) && card.parent.is_some_and(|link| link.is_kept)
+            })
     }
 
     pub fn job_status(&self, queue: &Arc<str>, offset: u64) -> Option<JobStatus> {

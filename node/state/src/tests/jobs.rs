@@ -72,15 +72,14 @@ fn atomic<const N: usize>(mut records: [Record; N]) -> Vec<Record> {
 }
 
 fn note(receipt: Receipt) -> Record {
-    record(NOTES_TOPIC, |extras| {
-        extras.job_op = Some(
-            JobOp::Note {
-                queue: "q".into(),
-                receipt,
-            }
-            .into(),
-        );
-    })
+    let op = JobOp::Note {
+        queue: "q".into(),
+        receipt,
+    };
+    Record {
+        body: "note".into(),
+        ..record(NOTES_TOPIC, |extras| extras.job_op = Some(op.into()))
+    }
 }
 
 fn group_op(topic: &str, action: GroupAction) -> Record {
@@ -95,7 +94,7 @@ fn group_op(topic: &str, action: GroupAction) -> Record {
 
 impl Case {
     fn new() -> Self {
-        Self::in_format(5, ClusterLimits::default())
+        Self::in_format(6, ClusterLimits::default())
     }
 
     fn in_format(format: u32, limits: ClusterLimits) -> Self {

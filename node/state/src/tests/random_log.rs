@@ -139,6 +139,7 @@ impl RandomLog {
                 max_message_bytes: 9,
             })),
             800 if self.newest_format >= 5 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
+            1_100 if self.newest_format >= 6 => Change::Upkeep(Upkeep::Format(6, ClusterLimits::default())),
             1_000 if self.group.is_queue() && self.newest_format >= 5 => {
                 Change::Upkeep(Upkeep::MaxEndedJobs(1 + self.below(100)))
             }

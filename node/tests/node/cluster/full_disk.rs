@@ -184,3 +184,38 @@ fn a_queue_on_full_disks_is_worked_off() {
     cluster.await_answer(0, &format!("PUB q {text}"), "OK ");
     cluster.await_answer(0, "READ dead.q.workers --last 1", "RECORD");
 }
+
+#[test]
+#[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
+fn full_disks_drop_other_results_before_those_that_a_parent_needs() {
+    let cluster = start_on_disks(&[50]);
+    cluster.await_answer(0, "QUEUE q --ack-timeout 600000", "OK ");
+    let (mut conn, text) = (cluster.conn(0), "x".repeat(300_000));
+    let mut worker = cluster.conn(0);
+    assert!(worker.ask("WORKER w --steps").starts_with("OK "));
+    let mut answer = |verb: &str, rest: &str| {
+        let job = crate::support::rows::record(&worker.ask("PULL q workers --wait 20000"));
+        worker.expect("OK pulled 1");
+        let command = format!("{verb} --receipt {}{rest}", job["receipt"].as_str().unwrap());
+        wait_for("the answer is stored", TIMEOUT, || {
+            worker.ask(&command).starts_with("OK ").then_some(())
+        });
+    };
+    conn.ask("ENQUEUE q 1 --id parent\nx");
+    answer(
+        "STEP q 0",
+        &format!(" --join j --with 6\n{}", "\nENQUEUE q 1\nx".repeat(6)),
+    );
+    conn.ask("ENQUEUE q 1 --id other --priority -1\nx");
+    while conn.ask(&format!("PUB backlog {text}")).starts_with("OK ") {}
+    for _ in 0..6 {
+        answer("DONE q 300000", &format!("\n{text}"));
+    }
+    answer("STEP q 0", " --wait w\n");
+    answer("DONE q 300000", &format!("\n{text}"));
+    assert!(conn.ask("JOB q other").contains("the disk was full"));
+    assert!(
+        conn.ask("CHILDREN q --id parent --join j --from 5")
+            .contains(&text)
+    );
+}

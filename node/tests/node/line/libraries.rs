@@ -112,18 +112,27 @@ fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
 }
 
 #[test]
-fn a_held_job_survives_the_timeout_of_a_cancelled_neighbour() {
+fn a_cancelled_job_and_its_neighbour_stay_held_until_their_answers() {
     let cluster = one();
     let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
     cluster.await_answer(0, "QUEUE q --ack-timeout 6000 --max-deliveries 1", "OK queue");
     worker.ask("WORK q workers --max-in-flight 2");
     worker.ask("HOLD q workers --for 3600000");
-    for _ in 0..3 {
+    for _ in 0..4 {
         conn.ask("PUB q x");
     }
-    let (_, neighbour) = (worker.line(), worker.line());
+    let (cancelled, neighbour) = (worker.line(), worker.line());
     assert!(conn.ask("CANCEL q workers --offsets 1").starts_with("OK "));
-    assert_eq!(offset_and_attempt(&worker.line()), (3, 1));
+    assert!(conn.ask("PULL q workers").starts_with("RECORD "));
+    assert_eq!(conn.line(), "OK pulled 1");
+    wait_for("the later job has timed out", TIMEOUT, || {
+        conn.ask("JOBS q workers --limit 0")
+            .contains(r#""dead":1"#)
+            .then_some(())
+    });
+    let nack = format!("NACK q workers --receipt {}", receipt(&cancelled));
+    assert!(conn.ask(&nack).starts_with("ERR cancelled"));
+    assert_eq!(offset_and_attempt(&worker.line()), (4, 1));
     let ack = format!("ACK q workers --receipt {}", receipt(&neighbour));
     assert_eq!(conn.ask(&ack), "OK acked q workers 2");
 }

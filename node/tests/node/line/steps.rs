@@ -131,3 +131,54 @@ fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
     let children = conn.ask("CHILDREN q --id a --join j");
     assert!(children.contains(r#""result":"packed""#), "{children}");
 }
+
+#[test]
+fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
+    let cluster = Cluster::start_steady();
+    let follower = cluster.follower();
+    cluster.await_answer(follower, "QUEUE q --ack-timeout 600000", "OK queue");
+    let conn = &mut cluster.conn(follower);
+    for command in [
+        "ENQUEUE q 1 --id a\nx",
+        "PUBLISH t 1 --id m\nx",
+        "WORKER w --steps",
+    ] {
+        assert!(conn.ask(command).starts_with("OK "));
+    }
+    let step =
+        |body| format!("STEP q 0 $R --name s --with 2\n\nPUBLISH u 1 --id m\nx\nPUBLISH t 1 --id m\n{body}");
+    let duplicate =
+        "ERR step_refused another message has the id of one of these: use another id, or none (message 1)";
+    let join = "STEP q 0 $R --join j --with 1\n\nENQUEUE q 1 --id c --key k --keep-result 0\nx";
+    let (sleeps, passes) = ((join, r#"OK step "sleeping""#), (join, r#"OK step "stored""#));
+    run(
+        conn,
+        &[
+            (&step("x"), duplicate),
+            (&step("y"), "ERR id_conflict m (message 1)"),
+            sleeps,
+        ],
+    );
+    assert!(!conn.ask("JOB q c").contains("keeps_no_result"));
+    run(
+        conn,
+        &[
+            ("QUEUE q --order key", "ERR bad_settings the queue has children"),
+            ("DONE q 3 $R\nold", "OK"),
+            ("TOPIC q --purge --key k", "OK"),
+        ],
+    );
+    run(
+        conn,
+        &[
+            passes,
+            ("FAIL q $R --error gone --join j --delay 600000", "OK"),
+            ("JOB q a --retry", "OK"),
+        ],
+    );
+    run(conn, &[sleeps]);
+    run(conn, &[("DONE q 3 $R\nnew", "OK")]);
+    run(conn, &[passes]);
+    let children = conn.ask("CHILDREN q --id a --join j");
+    assert!(children.contains(r#""result":"new""#), "{children}");
+}

@@ -67,6 +67,7 @@ struct MemberMessage {
     error: Option<String>,
     drain: bool,
     error_kind: Option<String>,
+    join: Option<String>,
     result: Option<String>,
     result_base64: Option<Vec<u8>>,
     result_type: Option<String>,
@@ -96,6 +97,7 @@ from_params!(MemberMessage {
     error: text(),
     drain: flag(),
     error_kind: text(),
+    join: checked(check_name),
     result: text(),
     result_base64: base64(),
     result_type: checked(check_name),
@@ -134,6 +136,7 @@ impl MemberCommand {
             error,
             drain,
             error_kind,
+            join,
             result,
             result_base64,
             result_type,
@@ -142,8 +145,11 @@ impl MemberCommand {
         if value.is_some() && (ack.is_none() || through.is_some()) {
             return Err(ApiError::invalid("A result needs `ack`, without `through`."));
         }
+        if join.is_some() && nack.is_none() && reject.is_none() {
+            return Err(ApiError::invalid("`join` needs `nack` or `reject`."));
+        }
         let error = error.or_else(|| error_kind.clone());
-        let failure = |error| worker::failure(error, error_kind.as_deref());
+        let failure = |error| worker::failure(error, error_kind.as_deref(), join.as_deref());
         if defer.is_some() || scope.is_some() {
             return match (
                 defer,

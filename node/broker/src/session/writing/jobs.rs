@@ -6,10 +6,13 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use wiber_protocol::{
     job::{
-        DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL, JOBS_FORMAT,
-        JobOptions, OnDuplicate, keep_result_ms,
+        DEFAULT_KEEP_RESULT_MS, FLOWS_FORMAT, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL,
+        JOBS_FORMAT, JobOptions, OnDuplicate, keep_result_ms,
     },
-    job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, JobOp, NOTES_TOPIC, Terms, Unique, serial_at},
+    job_op::{
+        HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, HEADER_FAILED_JOIN, JobOp, NOTES_TOPIC, Terms, Unique,
+        serial_at,
+    },
     jobs::{HEADER_RESULT_ERROR, QUEUE_GROUP, RESULTS_PREFIX},
     line::{DoneCommand, FailCommand, PublishCommand, check_headers},
     record::{Extras, MAX_KEY_BYTES, MAX_TOPIC_BYTES, Record},
@@ -204,7 +207,7 @@ impl Writer {
             replica
                 .state
                 .read()
-                .is_awaited_child(queue, finish.receipt.offset, id)
+                .is_awaited_child(queue, finish.receipt.offset, Some(id))
         };
         let result = messages.iter().find(|message| {
             message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue)
@@ -237,8 +240,14 @@ impl Writer {
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
+        // An older leader would count the join's name towards the size of the error, which a full disk limits.
+        let format = self.session.log_format().await?;
+        let join = command.join.clone().filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
         self.add_error(&key.topic, receipt, command.error, command.kind);
+        if let Some((join, note)) = join.zip(self.records.last_mut()) {
+            note.headers.push((HEADER_FAILED_JOIN.to_owned(), join));
+        }
         Ok(())
     }
 

@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicAction, work_op::WorkOp};
+use wiber_protocol::{
+    group_op::GroupOp, job_op::StepAction, record::Record, topic_op::TopicAction, work_op::WorkOp,
+};
 use wiber_state::Command;
 
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub struct Named {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
+    /// The messages of steps that can be refused as duplicates, as `(index of the step, own index, message)`.
+    pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 
 /// The kind of client request that produced a record. A plain `PUB` is not represented by a `Request`.
@@ -61,6 +65,7 @@ impl Named {
             ids: String::with_capacity(records.iter().map(|record| record.id.len()).sum()),
             ends: Vec::with_capacity(records.len()),
             special: Vec::new(),
+            of_steps: Vec::new(),
         };
         for (at, record) in records.iter().enumerate() {
             named.ids.push_str(&record.id);
@@ -77,7 +82,19 @@ impl Named {
                 Command::Work(op) if record.extras().with_next => {
                     Some(Request::Finish(op.group.clone(), tied()))
                 }
-                Command::Step(op) => Some(Request::Step(op.queue.clone(), tied())),
+                Command::Step(op) => {
+                    let messages = (at + 1..)
+                        .zip(&records[at + 1..=at + tied()])
+                        .filter(|(_, message)| {
+                            matches!(op.action, StepAction::Value { .. })
+                                && message.client_id
+                                && message.extras().terms().is_none_or(|terms| terms.is_sole)
+                        });
+                    named
+                        .of_steps
+                        .extend(messages.map(|(own, message)| (at, own, message.clone())));
+                    Some(Request::Step(op.queue.clone(), tied()))
+                }
                 Command::Work(op) => Some(Request::Work(op.clone())),
                 Command::Topic(op) => Some(op.into()),
                 Command::Note { .. } => Some(Request::Note),

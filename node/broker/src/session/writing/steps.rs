@@ -2,18 +2,26 @@
 
 use bytes::Bytes;
 use wiber_protocol::{
+    job::{HEADER_RESULT_TTL, keep_result_ms},
     job_op::{HEADER_CONTENT_TYPE, JobOp, NOTES_TOPIC, StepAction, StepOp, serial_at},
     jobs::QUEUE_GROUP,
     line::StepCommand,
     record::{Extras, Record},
 };
-use wiber_state::fingerprint;
+use wiber_state::{
+    fingerprint,
+    mutant::{self, Mutant},
+};
 
 use super::{Message, WriteError, Writer};
 use crate::{
     delivery::released_results::{JSON, NOTHING},
     refusal::AccessError,
 };
+
+/// The `keep_result` of a child that has asked for no result. A worker sends a result only if the job asks for one, and
+/// the parent needs it. The result stays while the parent is open, however short this time is.
+const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
 /// A handler's request about a step, after it has passed the rights check. The check runs before the step's value and
 /// messages arrive.
@@ -86,14 +94,13 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored. A node that is behind may count too few, which only makes
-                // the log entry larger. Compare the group's id, so as not to count children in a deleted queue of the
-                // same name.
+                // Count the children that are already stored. Counting too few only makes the log entry larger. So count
+                // none unless this node knows the delivery: it may have missed a retry that needs the children again.
                 let state = replica.state.read();
                 let group = state
                     .consumers
                     .get(&key)
-                    .filter(|group| group.id == receipt.consumer);
+                    .filter(|group| group.check(receipt).is_ok());
                 group.map_or(0, |_| {
                     state
                         .listed_children(&key.topic, serial, &command.name)
@@ -132,6 +139,8 @@ impl Writer {
             .map(|of| fingerprint(&of.topic, of.options.key.as_deref(), &of.headers, &of.body))
             .collect();
         let (count, has_children) = (messages.len(), matches!(op.action, StepAction::Join(_)));
+        let needs_results = matches!(op.action, StepAction::Join(piece) if !piece.is_detached)
+            && !mutant::is_broken(Mutant::ChildKeepsNoResult);
         self.add(NOTES_TOPIC, |stamper, moment, topic| {
             step_record(
                 stamper.stamped(moment, topic),
@@ -143,6 +152,11 @@ impl Writer {
         for (number, mut message) in (1..).zip(messages) {
             if let Some(JobOp::Enqueue(terms)) = message.job_op.as_deref_mut() {
                 terms.is_sole |= has_children;
+            }
+            if needs_results && keep_result_ms(&message.headers).is_none() {
+                message
+                    .headers
+                    .push((HEADER_RESULT_TTL.to_owned(), CHILD_KEEP_RESULT_MS.to_string()));
             }
             self.add_message(message, number < count, None);
         }

@@ -3,7 +3,7 @@
 
 use wiber_protocol::{
     event::EventKind,
-    job_op::{JobOutcome, NOTES_TOPIC},
+    job_op::{JobOutcome, NOTES_TOPIC, StepRefusal},
     rpc::PublishOutcome,
 };
 
@@ -18,6 +18,8 @@ use crate::{
     write::PublishResult,
 };
 
+const ID_TAKEN: PublishOutcome = PublishOutcome::Job(JobOutcome::StepRefused(StepRefusal::IdTaken));
+
 /// Records that were submitted together. If this handle is dropped, records that still wait to be batched are not
 /// stored.
 pub struct Submitted {
@@ -31,7 +33,15 @@ impl Session {
     /// Waits for the result of submitted records. Later reads in this session are guaranteed to see these records.
     pub async fn result(&self, submitted: Submitted) -> (Named, PublishResult) {
         let (named, counters) = (submitted.named, self.counters());
-        let (result, elapsed) = submitted.pending.result().await;
+        let (mut result, elapsed) = submitted.pending.result().await;
+        if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
+            && named
+                .of_steps
+                .iter()
+                .any(|(step, ..)| outcomes[*step] == ID_TAKEN)
+        {
+            Box::pin(self.find_duplicates(&named, outcomes)).await;
+        }
         for Audited { at, entry, .. } in submitted.audited {
             entry.end(audit::of_record(&result, at));
         }
@@ -55,6 +65,20 @@ impl Session {
         }
         counters.publish_times.record_many(elapsed, named.len() as u64);
         (named, result)
+    }
+
+    /// Gives the refusal of a step also to the duplicate messages that have caused it, so that the worker can leave
+    /// them out. `apply` does not name them. A node that cannot catch up names none.
+    async fn find_duplicates(&self, named: &Named, outcomes: &mut [PublishOutcome]) {
+        let Ok(replica) = self.strong_replica().await else {
+            return;
+        };
+        let state = replica.state.read();
+        for (step, at, message) in &named.of_steps {
+            if outcomes[*step] == ID_TAKEN && state.is_stored_message(message) {
+                outcomes[*at] = ID_TAKEN;
+            }
+        }
     }
 
     fn note(&self, named: &Named, outcomes: &[PublishOutcome], is_followed: bool) {

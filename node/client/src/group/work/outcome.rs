@@ -83,6 +83,13 @@ impl JobFailure {
         self
     }
 
+    /// Names the join whose children have caused the error. From log format 6 on, a retry of the job then runs again each
+    /// of those children that has no result.
+    pub fn join(mut self, name: impl Into<String>) -> Self {
+        self.0.join = Some(name.into());
+        self
+    }
+
     /// Replaces the group's backoff.
     pub fn delay(mut self, delay: Option<Duration>) -> Self {
         self.0.delay_ms = delay.map(millis);
@@ -170,10 +177,20 @@ impl Group {
             ..failure.0.clone()
         };
         if fail.error.is_empty() {
-            fail.error = fail.kind.clone().unwrap_or_default();
+            fail.error = fail
+                .kind
+                .clone()
+                .or_else(|| {
+                    fail.join
+                        .as_ref()
+                        .map(|join| format!("a child of the join {join} has failed"))
+                })
+                .unwrap_or_default();
         }
-        let needs_record = fail.kind.is_some() || stored_error(&fail.error) != fail.error;
-        if &*self.name == QUEUE_GROUP && needs_record {
+        let needs_record = |fail: &FailCommand| {
+            fail.kind.is_some() || fail.join.is_some() || stored_error(&fail.error) != fail.error
+        };
+        while &*self.name == QUEUE_GROUP && needs_record(&fail) {
             let own = if fail.rejects {
                 LastAnswer::Rejected
             } else {
@@ -185,7 +202,9 @@ impl Group {
                 .send_verdict(&line.into(), JobVerbs::Preferred, receipt, own)
                 .await
             {
-                Err(refusal) if refusal.needs_upgrade() => {}
+                // An older node may know the verb, but not this option.
+                Err(refusal) if refusal.needs_upgrade() && fail.join.is_some() => fail.join = None,
+                Err(refusal) if refusal.needs_upgrade() => break,
                 answered => return answered,
             }
         }

@@ -1,6 +1,6 @@
 //! Checks that the cards agree with their groups and joins, and that no two runnable jobs share a unique name.
 
-use wiber_protocol::jobs::JobState;
+use wiber_protocol::{job::FLOWS_FORMAT, jobs::JobState};
 
 use crate::{
     State,
@@ -87,6 +87,7 @@ impl State {
             }
         };
         join.phase == phase
+            && (!join.outcome.is_blamed || (join.is_listed && !join.is_detached))
             && (phase != Phase::Removed || join.chore.is_some())
             && self.jobs.joins.children(id, 0).all(agrees)
     }
@@ -105,12 +106,23 @@ impl State {
         }
     }
 
-    /// Checks that exactly one job with the card's unique name may run, and that at most one other job waits for it.
+    /// Checks that exactly one job with the card's unique name may run, and that at most one other job waits for it. Jobs
+    /// with one key can share the name, see `is_name_taken`.
     fn respects_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
             let (held, free): (Vec<_>, Vec<_>) =
                 self.claimants(number, name).partition(|(_, card)| card.is_held());
-            free.len() == 1 && held.len() <= 1
+            let register = self.jobs.register(number);
+            let stored = free
+                .iter()
+                .map(|(slot, _)| slot.offset())
+                .filter(|offset| offset.is_none_or(|offset| self.is_stored(&register.queue, offset)));
+            let keys: Vec<_> = stored
+                .map(|offset| self.key_of_job(register, offset?, || None))
+                .collect();
+            let may_share =
+                self.format.at_least(FLOWS_FORMAT) && keys.iter().all(|key| key.is_some() && *key == keys[0]);
+            (free.len() == 1 || (free.len() > 1 && may_share)) && held.len() <= 1
         })
     }
 }

@@ -9,12 +9,13 @@
 //! entries.
 
 use wiber_protocol::{
-    job::{AttemptOutcome, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
-    job_op::{OTHER_CHILDREN, Piece, StepRefusal},
+    job::{AttemptOutcome, FLOWS_FORMAT, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
+    job_op::{OTHER_CHILDREN, Piece, StepOp, StepRefusal},
     jobs::JobState,
     record::{Origin, Record},
     rpc::PublishOutcome,
-    work_op::{Receipt, Verdict, WorkAction},
+    work::{GroupChanges, Order},
+    work_op::{Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
 use super::steps::{Plan, print_of, refuse_if};
@@ -70,7 +71,14 @@ impl State {
                 StepRefusal::TooManyOpenChildren,
             )?;
         }
-        for child in new {
+        let mut added: Vec<_> = (repeated.len()..).zip(new).collect();
+        if join.renews() {
+            let listed = repeated.iter().enumerate().zip(joins.children(id, first));
+            added.extend(
+                listed.filter_map(|(message, child)| self.lacks_result(id, child).then_some(message)),
+            );
+        }
+        for (_, child) in &added {
             let extras = child.extras();
             // Every child must set `is_sole`, the flag that makes a duplicate id fail the whole piece. Without the
             // flag, a duplicate would be skipped, and the join would lack that child.
@@ -87,12 +95,15 @@ impl State {
                 StepRefusal::ChildInOrder,
             )?;
         }
-        let ends = !piece.has_more && (piece.is_detached || (new.is_empty() && join.has_all_ends()));
+        let ends = !piece.has_more && (piece.is_detached || (added.is_empty() && join.has_all_ends()));
         Ok(Plan {
             stage: Some(Stage::Join { id }),
             ends,
+            overdue_ms: 0,
             sleeps_until_ms: (!piece.has_more && !ends).then_some(u64::MAX),
-            messages: new,
+            messages: added,
+            first_position: first,
+            renews: join.renews(),
         })
     }
 
@@ -111,40 +122,64 @@ impl State {
             };
             self.jobs.joins.insert(id, join);
         }
-        for (record, outcome) in plan.messages.iter().zip(outcomes) {
-            let number = self
-                .jobs
-                .number_of(&record.topic)
-                .expect("admission has found the child's queue");
-            let offset = self.topics.next_offset(&record.topic);
-            *outcome = self.store(record);
-            let position = self.jobs.joins.push(
-                id,
-                Child {
-                    number,
-                    offset,
-                    print: print_of(record),
-                    end: None,
-                },
-            );
+        for &(at, record) in &plan.messages {
             let link = Link {
                 join: id,
-                position,
+                position: plan.first_position + at as u64,
                 level: level_of(parent) + 1,
                 is_kept: !piece.is_detached,
             };
-            let card = self.edit_card(number, Slot::Offset(offset), |card| card.parent = Some(link));
-            // If the group's filter skips the child, `store` has already cancelled it. Count that end in the join.
-            if card.end.is_some() {
-                self.jobs.tell_joins(&card);
-            }
+            outcomes[at] = self.store_child(link, record, plan.renews);
         }
         self.jobs.joins.edit(id, |join| {
             (join.is_listed, join.is_complete) = (join.is_listed || !piece.has_more, plan.ends);
+            join.outcome.is_blamed &= piece.has_more;
             if plan.sleeps_until_ms.is_some() && join.has_all_ends() {
                 join.conclude();
             }
         });
+    }
+
+    /// Stores the child for the place `link`. If `renews` is set, the child replaces the one that has this place.
+    fn store_child(&mut self, link: Link, record: &Record, renews: bool) -> PublishOutcome {
+        let child = Child {
+            number: self
+                .jobs
+                .number_of(&record.topic)
+                .expect("admission has found the child's queue"),
+            offset: self.topics.next_offset(&record.topic),
+            print: print_of(record),
+            end: None,
+        };
+        let outcome = self.store(record);
+        if renews {
+            self.renew_child(link, child);
+        } else {
+            self.jobs.joins.push(link.join, child);
+        }
+        let card = self.edit_card(child.number, Slot::Offset(child.offset), |card| {
+            card.parent = Some(link);
+        });
+        // If the group's filter skips the child, `store` has already cancelled it. Count that end in the join.
+        if card.end.is_some() || renews {
+            self.jobs.tell_joins(&card);
+        }
+        outcome
+    }
+
+    /// Returns whether `keep_per_key` would delete the running parent to make room for the children in `plan`.
+    pub(super) fn displaces_parent(&self, op: &StepOp, plan: &Plan<'_>) -> bool {
+        let displaces = || {
+            let topic = self.topics.get(&op.queue)?;
+            let (keep, table) = (topic.bounds().keep_per_key?, topic.table()?);
+            let key = table.get(op.receipt.offset)?.key()?;
+            let same = plan
+                .messages
+                .iter()
+                .filter(|(_, child)| child.topic == op.queue && child.extras().key.as_deref() == Some(key));
+            Some(same.count() as u64 > keep.saturating_sub(table.of_key(key)?.count_from(op.receipt.offset)))
+        };
+        self.format.at_least(FLOWS_FORMAT) && displaces() == Some(true)
     }
 
     /// Rejects a parent that has listed different children than in an earlier run. If it continued, it could match the
@@ -164,35 +199,45 @@ impl State {
             });
     }
 
-    /// Reopens the last join of a retried parent if that join has dead children, because they probably caused the
-    /// parent's failure. A join is not reopened once a later step or join is stored, because that step may depend on
-    /// the join's results.
-    pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
-        let mut later_join_ms = None;
-        for (at, step) in card
-            .steps
-            .iter()
-            .enumerate()
-            .rev()
-            .take_while(|(_, step)| step.stage != Stage::Value)
+    /// Notes that a child of the join `id` has just ended.
+    pub(super) fn date_join(&mut self, id: u64) {
+        let date_ms = Some(self.now().date_ms);
+        if self.format.at_least(FLOWS_FORMAT) && self.jobs.joins.get(id).is_some_and(|join| !join.is_complete)
         {
-            let Some(id) = step.join() else { continue };
-            // Do not reopen this join if a later join may depend on its results. That is possible only if the later
-            // join began after this join ended.
-            if later_join_ms < step.end_ms
-                && self
-                    .jobs
-                    .joins
-                    .get(id)
-                    .is_some_and(|join| join.is_final() && join.counts.dead > 0)
-            {
-                self.jobs.joins.edit(id, |join| join.is_complete = false);
-                self.jobs
-                    .cards
-                    .edit(number, slot, |card| card.steps[at].end_ms = None);
-            }
-            later_join_ms = later_join_ms.max(Some(step.start_ms));
+            self.jobs.joins.edit(id, |join| join.outcome.date_ms = date_ms);
         }
+    }
+
+    /// Refuses to turn on `order: key` while a parent may wait for a child that has a key in this queue. The child
+    /// could wait for a lock that its own parent holds, or that another parent holds in a circle.
+    pub(in crate::apply) fn order_refusal(
+        &self,
+        key: &Key,
+        changes: &GroupChanges,
+    ) -> Option<PublishOutcome> {
+        let is_checked = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::OrderTrapsChildren);
+        let gets_order = changes.order == Some(Order::Key) && !self.consumers.get(key)?.definition.by_key();
+        let number = self
+            .jobs
+            .number_of(&key.topic)
+            .filter(|_| is_checked && gets_order && key.is_queue())?;
+        let (joins, register) = (&self.jobs.joins, self.jobs.register(number));
+        let has_keyed_child = |(id, join): (u64, Join)| {
+            joins.children(id, 0).any(|(position, child)| {
+                // The retry of a parent makes it wait for its dead children again.
+                let card = || self.jobs.card_of_child(id, (position, child));
+                child.number == number
+                    && (!join.is_complete || child.end == Some(JobState::Dead))
+                    && self
+                        .key_of_job(register, child.offset, || card()?.letter)
+                        .is_some()
+                    && card().is_some()
+            })
+        };
+        let mut awaited = joins.iter().filter(|(_, join)| join.keeps_children());
+        awaited
+            .any(has_keyed_child)
+            .then_some(PublishOutcome::Work(WorkOutcome::KeyedChildren))
     }
 
     /// Returns whether a chore will cancel this child or one of its ancestors. The child must not start meanwhile.

@@ -3,12 +3,12 @@
 //!
 //! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is stored
 //! as a delayed message without a due time. It gets that time when the first job has ended and left its worker. So the
-//! delivery engine knows nothing of unique names.
+//! delivery engine knows nothing of unique names. `is_name_taken` has the one exception.
 
 use std::sync::Arc;
 
 use wiber_protocol::{
-    job::{HEADER_JOB_NAME, MAX_NAME_BYTES, keep_result_ms},
+    job::{FLOWS_FORMAT, HEADER_JOB_NAME, MAX_NAME_BYTES, keep_result_ms},
     job_op::{JobOutcome, Terms, Unique, serial_at},
     jobs::JobState,
     record::{Delay, MAX_ID_BYTES, Origin, Record},
@@ -18,7 +18,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    apply::admission::Claims,
+    apply::admission::{Author, Claims},
     command::Command,
     consumers::Key,
     delayed::Due,
@@ -55,12 +55,7 @@ impl State {
         if terms.priority != 0 && group.definition.by_key() {
             return Some(PublishOutcome::Job(JobOutcome::PriorityInOrder));
         }
-        let finished = claims.finished.filter(|(queue, _)| **queue == *record.topic);
-        let rivals = self.rivals(
-            number,
-            terms.unique.as_ref()?,
-            finished.map(|(_, offset)| Slot::Offset(offset)),
-        );
+        let rivals = self.rivals(number, terms.unique.as_ref()?, claims.author);
         if let Some(serial) = rivals.kept {
             return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
         }
@@ -123,13 +118,24 @@ impl State {
         slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
     }
 
-    fn rivals(&self, number: u64, unique: &Unique, finished: Option<Slot>) -> Rivals {
+    fn rivals(&self, number: u64, unique: &Unique, author: Option<Author<'_>>) -> Rivals {
+        let author = author.filter(|job| *job.queue == *self.jobs.register(number).queue);
+        let own = author.map(|job| Slot::Offset(job.offset));
         let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
-        all.retain(|(slot, _)| Some(*slot) != finished);
+        all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
         // Ignore a cancelled job that is still at its worker. It will not do the work, so the new job is not a
-        // duplicate.
-        let newest = all.last().filter(|(_, card)| card.end.is_none());
+        // duplicate. A job that a step enqueues is no duplicate of that step's own job, either.
+        let compared = if self.format.at_least(FLOWS_FORMAT) {
+            all.len()
+        } else {
+            1
+        };
+        let newest = all
+            .iter()
+            .rev()
+            .take(compared)
+            .find(|(slot, card)| card.end.is_none() && Some(*slot) != own);
         if let Some((slot, card)) = newest.filter(|_| !unique.replaces) {
             return Rivals {
                 kept: Some(card.serial(*slot)),
@@ -158,9 +164,20 @@ impl State {
     }
 
     /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
+    ///
+    /// A job that waits for the key which the dead job has parked does not count. The two jobs would otherwise wait for
+    /// each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
-        self.name_of_dead(number, slot)
-            .is_some_and(|name| self.claimants(number, name).next().is_some())
+        let Some(name) = self.name_of_dead(number, slot) else {
+            return false;
+        };
+        let shares = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::ParkedJobLosesName);
+        let group = self.consumers.get(&self.key_of(number)).filter(|_| shares);
+        let parked = group.and_then(|group| group.locked_by(slot.number()));
+        self.claimants(number, name).any(|(other, card)| {
+            let key = || self.key_of_job(self.jobs.register(number), other.offset()?, || card.letter);
+            parked.is_none() || !(card.is_held() || key() == parked)
+        })
     }
 
     pub(super) fn name_of_dead(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
@@ -204,6 +221,7 @@ impl State {
         origin: Origin,
         record: &Record,
         terms: &Terms,
+        author: Option<Author<'_>>,
     ) -> PublishOutcome {
         let Some(number) = self.jobs.number_of(&record.topic) else {
             return PublishOutcome::NoSuchGroup;
@@ -224,7 +242,7 @@ impl State {
             kept,
             replaced,
             holds,
-        } = self.rivals(number, unique, None);
+        } = self.rivals(number, unique, author);
         if let Some(serial) = kept {
             self.ids.remember(
                 &self.to_repeat(record),
@@ -378,6 +396,13 @@ impl State {
         cards
             .find(|(slot, card)| slot.offset().is_none() && card.end.is_none())
             .map(|(slot, _)| slot)
+    }
+
+    /// Returns the user who has enqueued the delayed job `id`.
+    pub fn user_of_delayed(&self, queue: &str, id: &str) -> Option<&str> {
+        let number = self.jobs.number_of(queue)?;
+        let card = self.jobs.cards.get(number, self.delayed_slot(number, id)?)?;
+        self.jobs.labels.text(card.user)
     }
 
     /// Takes the next delayed message after the id `after`, and creates its card if it has none. A message has no card

@@ -8,8 +8,9 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
+    job::FLOWS_FORMAT,
     job_op::{JobOutcome, NOTES_TOPIC},
-    jobs::JobState,
+    jobs::{HEADER_RESULT_ERROR, JobState},
     record::Record,
     rpc::PublishOutcome,
     settings::{Retention, TopicPolicy},
@@ -58,19 +59,37 @@ impl State {
 
     fn store_note(&mut self, number: u64, slot: Slot, record: &Record) -> Option<PublishOutcome> {
         let (offset, mut is_used, mut replaced) = (self.topics.next_offset(NOTES_TOPIC), true, None);
-        self.jobs
-            .cards
-            .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
-                // Point the card at the note, even if the card already points at a result in `results.<queue>`. That
-                // result can expire early, whereas a note is kept as long as the card.
-                (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
-                    end.result = StoredResult::Note(offset);
-                }
-                (None, Some(run)) => replaced = run.error.replace(offset),
-                _ => is_used = false,
-            })?;
+        let card =
+            self.jobs
+                .cards
+                .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
+                    // Point the card at the note, even if the card already points at a result in `results.<queue>`. That
+                    // result can expire early, whereas a note is kept as long as the card.
+                    (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
+                        end.result = StoredResult::Note(offset);
+                    }
+                    (None, Some(run)) => replaced = run.error.replace(offset),
+                    _ => is_used = false,
+                })?;
         self.jobs.unused_notes.extend(replaced);
+        self.blame_join(&card, record);
+        self.mark_empty_result(number, slot, record);
         is_used.then(|| self.add_note(record))
+    }
+
+    /// Marks a job's result as empty rather than missing, if the note `record` is such a result. Call this after the
+    /// card refers to the note, and before [`Self::add_note`].
+    pub(super) fn mark_empty_result(&mut self, number: u64, slot: Slot, record: &Record) {
+        let is_empty =
+            record.body.is_empty() && record.headers.iter().all(|(name, _)| name != HEADER_RESULT_ERROR);
+        if is_empty && self.format.at_least(FLOWS_FORMAT) {
+            let offset = self.topics.next_offset(NOTES_TOPIC);
+            self.jobs.cards.edit(number, slot, |card| {
+                if let Some(end) = card.end.as_mut().filter(|end| end.note() == Some(offset)) {
+                    end.result = StoredResult::EmptyNote(offset);
+                }
+            });
+        }
     }
 
     /// Appends a note to the hidden topic of notes. The caller must store the note's offset in a card.

@@ -28,6 +28,7 @@ impl State {
             .cards
             .edit(number, slot, |card| is_used = card.attach(place, note).is_some());
         if is_used {
+            self.mark_empty_result(number, slot, record);
             self.add_note(record)
         } else {
             PublishOutcome::Job(JobOutcome::NoteDropped)

@@ -10,8 +10,8 @@
 
 use wiber_protocol::{
     job::{
-        HEADER_JOB_NAME, JobStatus, MAX_EARLY_SIGNALS, MAX_OPEN_STEPS, MAX_SLEEPERS, MAX_STEP_BYTES,
-        MAX_STEPS, StepKind, StepState, Stepped,
+        FLOWS_FORMAT, HEADER_JOB_NAME, JobStatus, MAX_EARLY_SIGNALS, MAX_OPEN_STEPS, MAX_SLEEPERS,
+        MAX_STEP_BYTES, MAX_STEPS, StepKind, StepState, Stepped,
     },
     job_op::{JobOutcome, NOTES_TOPIC, Reported, SignalOp, StepAction, StepOp, StepRefusal},
     jobs::JobState,
@@ -22,6 +22,7 @@ use wiber_protocol::{
 
 use crate::{
     Key, State,
+    apply::admission::Author,
     jobs::{Advance, Card, Slot, Stage, Step},
     mutant::{self, Mutant},
 };
@@ -32,9 +33,15 @@ pub(super) struct Plan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
     pub stage: Option<Stage>,
     pub ends: bool,
+    /// How long ago the wait has timed out. The job has waited for a worker since.
+    pub overdue_ms: u64,
     pub sleeps_until_ms: Option<u64>,
-    /// The messages to store. They are the last ones of the batch.
-    pub messages: &'a [Record],
+    /// The messages to store, each with its index among the request's messages.
+    pub messages: Vec<(usize, &'a Record)>,
+    /// In a join, the position of the request's first message.
+    pub first_position: u64,
+    /// Whether the messages replace children that lack their results (`retries.rs`).
+    pub renews: bool,
 }
 
 /// Hashes the topic, key, job name and body of a child or a signal, to recognize it when it is sent again. Ids and
@@ -118,15 +125,23 @@ impl State {
                     self.reject_parent(origin, number, op.receipt);
                 }
             })?;
-        let first = atomic.len() - plan.messages.len();
-        if let Some(refusals) = self.batch_refusal(plan.messages, None, |_| false) {
+        let has_successors =
+            self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::StepSuccessorDropped);
+        let author = has_successors.then_some(Author {
+            queue: &op.queue,
+            offset: op.receipt.offset,
+            ends: false,
+        });
+        if let Some(refusals) = self.messages_refusal(&plan, author) {
             refuse_if(
                 refusals
                     .iter()
                     .any(|of| matches!(of, PublishOutcome::Duplicate { .. })),
                 StepRefusal::IdTaken,
             )?;
-            outcomes[first..].copy_from_slice(&refusals);
+            for ((at, _), refusal) in plan.messages.iter().zip(refusals) {
+                outcomes[1 + at] = refusal;
+            }
             return Ok(PublishOutcome::BatchRefused);
         }
 
@@ -141,12 +156,10 @@ impl State {
         let stored = self.store_step((number, slot), (&op.name, ran_ms), &plan, &atomic[0]);
 
         if let (StepAction::Join(piece), Some(Stage::Join { id })) = (op.action, plan.stage) {
-            self.store_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[first..]);
+            self.store_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[1..]);
         } else {
-            for ((ordinal, message), outcome) in
-                (origin.ordinal + 1..).zip(plan.messages).zip(&mut outcomes[1..])
-            {
-                *outcome = self.accept(Origin { ordinal, ..origin }, message);
+            for (ordinal, &(at, message)) in (origin.ordinal + 1..).zip(&plan.messages) {
+                outcomes[1 + at] = self.accept_from(author, Origin { ordinal, ..origin }, message);
                 self.follow_jobs();
             }
         }
@@ -160,6 +173,19 @@ impl State {
                 _ => Stepped::Known,
             })),
         )
+    }
+
+    fn messages_refusal(&self, plan: &Plan<'_>, author: Option<Author<'_>>) -> Option<Vec<PublishOutcome>> {
+        let messages = plan.messages.iter().map(|(_, message)| *message);
+        if !plan.renews {
+            return self.batch_refusal(messages, author, |_| false);
+        }
+        // A renewed child takes over the id of the old child, so it must not count as a duplicate.
+        let unnamed = messages.map(|child| Record {
+            client_id: false,
+            ..child.clone()
+        });
+        self.batch_refusal(&unnamed.collect::<Vec<_>>(), author, |_| false)
     }
 
     fn plan_step<'a>(
@@ -200,10 +226,15 @@ impl State {
                 let id = old
                     .and_then(|step| step.join())
                     .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
-                self.plan_piece(card, (id, piece), &op.known, &atomic[1..])?
+                let plan = self.plan_piece(card, (id, piece), &op.known, &atomic[1..])?;
+                refuse_if(
+                    !piece.is_detached && self.displaces_parent(op, &plan),
+                    StepRefusal::ChildReplacesParent,
+                )?;
+                plan
             }
             _ => Plan {
-                messages: &atomic[1..],
+                messages: atomic[1..].iter().enumerate().collect(),
                 ..Plan::end(Stage::Value)
             },
         };
@@ -217,8 +248,15 @@ impl State {
             Some(Stage::Waiting { deadline_ms }) => deadline_ms,
             _ => timeout_ms.map(|ms| self.clock_ms.saturating_add(ms)),
         };
-        if deadline_ms.is_some_and(|ms| ms <= self.clock_ms) {
-            return Plan::end(Stage::TimedOut);
+        if let Some(overdue_ms) = deadline_ms.and_then(|ms| self.clock_ms.checked_sub(ms)) {
+            return Plan {
+                overdue_ms: if self.format.at_least(FLOWS_FORMAT) {
+                    overdue_ms
+                } else {
+                    0
+                },
+                ..Plan::end(Stage::TimedOut)
+            };
         }
         Plan {
             stage: Some(Stage::Waiting { deadline_ms }),
@@ -276,6 +314,9 @@ impl State {
                     (*step, is_new) = (
                         Step {
                             start_ms,
+                            end_ms: new
+                                .end_ms
+                                .map(|ms| ms - plan.overdue_ms.min(ms.saturating_sub(start_ms))),
                             note: note.or(step.note),
                             ..new
                         },

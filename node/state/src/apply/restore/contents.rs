@@ -261,8 +261,13 @@ impl State {
             self.jobs.arrive(*number);
         }
         for (of, group) in opening.groups.into_iter().zip(groups) {
-            self.consumers
-                .admit(origin, of.key, group, of.has_letters, &mut self.topics);
+            self.consumers.admit(
+                (origin, self.format),
+                of.key,
+                group,
+                of.has_letters,
+                &mut self.topics,
+            );
         }
         self.edit_restore(token, |restore| {
             (restore.staged, restore.has_groups) = (Vec::new(), true);

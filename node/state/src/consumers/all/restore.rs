@@ -20,6 +20,7 @@ use crate::{
         rules::setup::group_id,
         transition::Transition,
     },
+    now::Format,
     shift::Shift,
 };
 
@@ -50,13 +51,16 @@ impl Consumers {
     /// Adds a restored group. The group gets a new id, so receipts from before the restore are no longer valid.
     pub(crate) fn admit(
         &mut self,
-        origin: Origin,
+        (origin, format): (Origin, Format),
         key: Key,
         mut group: Consumer,
         has_letters: bool,
         topics: &mut Topics,
     ) {
         (group.id, group.revision) = (group_id(origin), origin.log_index);
+        if group.era < Era::of(format) {
+            group.enter(Era::of(format));
+        }
         let dead = topics.get(&key.dead_topic()).filter(|_| has_letters);
         group
             .marks
@@ -100,6 +104,8 @@ impl Consumer {
             ..Observers::default()
         };
         group.active_ms = 0;
+        // The receiving cluster may still have log format 5.
+        group.enter(Era::Format5);
         group.encode_apart(RESTORE_FORMAT)
     }
 

@@ -61,6 +61,7 @@ impl Consumers {
                     .answered
                     .note_verdict(receipt.delivery, &deferred, pending, consumers);
                 group.pass(offset, Transition::Slept { due_ms }, context);
+                group.unlock_sleepers(offset..=offset, context);
             } else {
                 group.apply_verdict(offset, &Verdict::Extend, context);
             }

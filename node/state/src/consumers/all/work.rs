@@ -178,7 +178,7 @@ impl Consumers {
             .and_then(|group| group.pending().get(&receipt.offset))
             .is_some_and(|pending| pending.delivery == receipt.delivery);
         match (expiry, verdict) {
-            (Expiry::Cancelled, Verdict::Extend) if is_last => self.extend_later_jobs(key, receipt, env),
+            (Expiry::Cancelled, Verdict::Extend) if is_last => self.extend_cancelled(key, receipt, env),
             (_, Verdict::Extend) | (Expiry::Redelivered, Verdict::Unsent) => {}
             (Expiry::Redelivered, _) => self.note_late_answer(key, receipt, env),
             (Expiry::Cancelled, _) if is_last => {
@@ -190,15 +190,18 @@ impl Consumers {
         }
     }
 
-    /// Handles a worker's request to extend the deadline of a cancelled job. That deadline does not change. But the
-    /// jobs that the worker received later get more time, because they may be waiting in its buffer behind the
-    /// cancelled job.
-    fn extend_later_jobs(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
+    /// Handles a worker's request to extend the deadline of a cancelled job. The handler still runs, so the job must
+    /// keep its key and its unique name. Before log format 6, only the worker's later jobs get more time.
+    fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self.get(key).filter(|group| group.era.spares_neighbours());
         if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
             self.edit_and_dispatch(key, env, |group, context| {
-                let due_ms = group.timeout_ms(1, context.now_ms);
-                group.holders.note_answer(number, receipt.delivery + 1, due_ms);
+                if key.kind == Kind::Group && group.era.extends_cancelled_jobs() {
+                    group.apply_verdict(receipt.offset, &Verdict::Extend, context);
+                } else {
+                    let due_ms = group.timeout_ms(1, context.now_ms);
+                    group.holders.note_answer(number, receipt.delivery + 1, due_ms);
+                }
             });
         }
     }

@@ -13,7 +13,7 @@
 //!           · [terms] } for each pending
 //!         · locks
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · has_capacity + is_idle + 4 × has_more + 8 × is_format_5 · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · wake_ms option · has_capacity + is_idle + 4 × has_more + 8 × is_format_5 + 16 × is_format_6 · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history · [more] · [worker of each holder · jobs that run out of turn · starts of the locks   (log format 5)]
 //! more    = inherited dead letters · counts of the ledger · cancelled jobs · letters · deferral · missed jobs
 //!         · settings of lanes · dismissal · counts of the locks · lanes   (log format 4)
@@ -50,6 +50,8 @@ use crate::{
 const HAS_MORE: u64 = 4;
 /// A flag in the encoding, set if the fields of log format 5 follow.
 const IS_FORMAT_5: u64 = 8;
+/// A flag in the encoding, set if the consumer follows the rules of log format 6. That format adds no fields.
+const IS_FORMAT_6: u64 = 16;
 
 /// Returns the approximate memory use of `changes`.
 pub(crate) fn size_bytes(changes: &Changes<Key, Arc<Consumer>>) -> usize {
@@ -170,8 +172,10 @@ impl Consumer {
         self.holders.encode(out);
         let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
         let is_format_5 = self.era >= Era::Format5;
-        let flags =
-            waiting + HAS_MORE * u64::from(self.ledger.is_some()) + IS_FORMAT_5 * u64::from(is_format_5);
+        let flags = waiting
+            + HAS_MORE * u64::from(self.ledger.is_some())
+            + IS_FORMAT_5 * u64::from(is_format_5)
+            + IS_FORMAT_6 * u64::from(self.era >= Era::Format6);
         put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
         put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
         if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
@@ -211,6 +215,9 @@ impl Consumer {
             self.holders.read_workers(reader)?;
             self.backlog.read_out_of_turn(reader)?;
             self.backlog.read_starts(reader)?;
+        }
+        if flags >= IS_FORMAT_6 {
+            self.set_era(Era::Format6);
         }
         Ok(())
     }

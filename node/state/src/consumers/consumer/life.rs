@@ -4,7 +4,7 @@
 //! itself, a rule could easily miss a part. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A
 //! new part that tracks jobs needs one line in that function. Only the bulk changes at the end of this file bypass it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
 use wiber_protocol::{
     jobs::JobState,
@@ -18,7 +18,7 @@ use crate::{
     consumers::{
         compat::Era,
         context::{Context, Source},
-        job::{LaneId, Pending, Place, Rare},
+        job::{Failure, LaneId, Pending, Place, Rare},
         parts::{
             holders::Held,
             observers::{Seen, history::Step},
@@ -94,13 +94,17 @@ impl Consumer {
         let transition = self.next_delivery(offset, holder, context.now_ms);
         self.tell_observers(offset, transition, context);
         let terms = context.source.terms_of(offset, None);
+        // A job that has unlocked its key must not lock it again, because a later job may have the lock by now.
+        let may_lock =
+            self.definition.by_key() || !self.era.unlocks_sleepers() || !self.pending.contains_key(&offset);
         let grant = self.begin_attempt(
             offset,
             (lane, terms),
             transition,
             (context.now_ms, context.log_index),
         );
-        if (self.pending.get(&offset)).is_some_and(|job| job.key.is_none() && job.copy.is_none())
+        if may_lock
+            && (self.pending.get(&offset)).is_some_and(|job| job.key.is_none() && job.copy.is_none())
             && let Some(key) = self.backlog.lock_delivered(offset, context.source)
         {
             self.pending.label(offset, |job| job.key = Some(key));
@@ -191,6 +195,29 @@ impl Consumer {
             } else {
                 self.pass(offset, Transition::Queued, context);
             }
+        }
+    }
+
+    /// Returns whether locks are left over from `order: key`, which sleeping jobs must give up.
+    pub(crate) fn has_leftover_locks(&self) -> bool {
+        self.era.unlocks_sleepers() && !self.definition.by_key() && self.backlog.lock_count() > 0
+    }
+
+    /// Unlocks the keys of the sleeping jobs among `offsets`, if `order: key` was turned off. Children may then have
+    /// keys, and a child must not wait for the lock of a job that waits for the child.
+    pub(crate) fn unlock_sleepers(&mut self, offsets: RangeInclusive<u64>, context: &Context<'_>) {
+        if !self.has_leftover_locks() {
+            return;
+        }
+        let sleepers = self
+            .pending
+            .range(offsets)
+            .filter(|(_, job)| job.failure == Some(Failure::Sleeping));
+        let locked = sleepers.filter_map(|(offset, job)| Some((*offset, job.key.clone()?)));
+        for (offset, key) in locked.collect::<Vec<_>>() {
+            self.pass(offset, Transition::Unlocked, context);
+            let next = self.backlog.unlock(&key, offset, context.source);
+            self.unqueue(next, context);
         }
     }
 

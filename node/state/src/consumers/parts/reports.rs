@@ -47,6 +47,8 @@ pub(crate) enum JobEvent {
     /// The job is done, cancelled or lost.
     Ended(JobState),
     Redriven,
+    /// A request has ended the backoff of a retrying job.
+    Retried,
     Dropped,
     /// A dead job has released its key. If its dead letter is deleted, the job now counts as lost or cancelled.
     Unparked,

@@ -34,10 +34,14 @@ impl Consumer {
         match self.pending().get(&receipt.offset) {
             _ if !(1..=self.progress.delivered.0).contains(&receipt.delivery) => Err(Expiry::Foreign),
             Some(pending) if pending.is_cancelled() => Err(Expiry::Cancelled),
-            Some(pending) if pending.is_open() && pending.delivery == receipt.delivery => Ok(()),
-            Some(pending) if pending.is_open() => Err(Expiry::Redelivered),
+            Some(pending) if self.takes_answer(pending) && pending.delivery == receipt.delivery => Ok(()),
+            Some(pending) if self.takes_answer(pending) => Err(Expiry::Redelivered),
             _ => Err(Expiry::Done),
         }
+    }
+
+    pub(super) fn takes_answer(&self, job: &Pending) -> bool {
+        job.is_open(self.era.keeps_excused_receipts())
     }
 
     /// Applies a worker's answer to the job at `offset`. The caller has checked the receipt. Returns whether the job
@@ -73,7 +77,11 @@ impl Consumer {
     }
 
     pub(crate) fn note_error(&mut self, offset: u64, error: Option<&str>, context: &Context<'_>) {
-        if self.pending().get(&offset).is_some_and(Pending::is_open) {
+        if self
+            .pending()
+            .get(&offset)
+            .is_some_and(|job| self.takes_answer(job))
+        {
             self.pass(offset, Transition::Reported(error), context);
         }
     }
@@ -93,7 +101,7 @@ impl Consumer {
     }
 
     pub(super) fn acknowledge_pending(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
-        let Some(job) = self.pending().get(&offset).filter(|job| job.is_open()) else {
+        let Some(job) = self.pending().get(&offset).filter(|job| self.takes_answer(job)) else {
             return false;
         };
         let (now_ms, has_dead_letters) = (context.now_ms, self.definition.rules.has_dead_letters);
@@ -118,7 +126,12 @@ impl Consumer {
                     self.holders.note_answer(holder, delivery, due_ms);
                     return false;
                 }
-                Transition::Extended { due_ms }
+                let is_late = matches!(job.failure, Some(Failure::Timeout | Failure::MemberLeft));
+                if is_late && job.holder > 0 && job.place != Place::Queued && self.era.revives_late_jobs() {
+                    Transition::Revived { due_ms }
+                } else {
+                    Transition::Extended { due_ms }
+                }
             }
             Ack::Unsent(attempt) if attempt == job.attempts => Transition::Unsent,
             Ack::Unsent(_) => return false,

@@ -222,7 +222,10 @@ impl Consumer {
     }
 
     pub(crate) fn last_grant(&self, offset: u64) -> Option<Grant> {
-        let pending = self.pending().get(&offset).filter(|pending| pending.is_open())?;
+        let pending = self
+            .pending()
+            .get(&offset)
+            .filter(|pending| self.takes_answer(pending))?;
         Some(Grant {
             offset,
             attempt: pending.attempts,

@@ -17,6 +17,7 @@ use crate::{
         context::{Context, Source},
         job::{Fate, Pending, Place},
         key::Kind,
+        parts::reports::{JobEvent, Report},
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -43,6 +44,7 @@ impl Consumer {
                 let due_ms = job.due_ms.min(context.now_ms);
                 self.pass(*offset, Transition::Rescheduled { due_ms }, context);
             }
+            self.tell_records(Report::Job(*offset, JobEvent::Retried), context);
             count += 1;
         }
         count

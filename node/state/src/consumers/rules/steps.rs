@@ -92,6 +92,14 @@ impl Consumer {
         self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.knows_steps())
     }
 
+    /// Returns the key whose lock the job at `offset` holds.
+    pub(crate) fn locked_by(&self, offset: u64) -> Option<&str> {
+        let job = self.pending().get(&offset)?;
+        job.key
+            .as_deref()
+            .filter(|_| job.place != Place::Queued && !self.backlog.is_out_of_turn(offset))
+    }
+
     pub(crate) fn holder_of(&self, offset: u64) -> Option<&Holder> {
         self.holders.get(
             self.pending()

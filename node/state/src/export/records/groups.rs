@@ -10,7 +10,7 @@ use wiber_protocol::jobs::JobState;
 use super::{BATCH_BYTES, Carrier, Writer, batch_records, encoded};
 use crate::{
     Key,
-    jobs::Child,
+    jobs::{Child, Outcome},
     restores::{Group, Opening, Part},
 };
 
@@ -82,6 +82,8 @@ impl<C: Carrier> Writer<'_, C> {
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.conclude();
             }
+            // The receiving cluster may still have log format 5.
+            join.outcome = Outcome::default();
             chores.extend(join.chore.and(Some(id)));
             let queue = &queues[&join.parent.0];
             self.add(queue, &Part::Join { id, join })?;

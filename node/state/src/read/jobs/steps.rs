@@ -49,12 +49,13 @@ impl State {
             .join()
     }
 
-    /// Returns how many children a join has so far.
+    /// Returns how many children of a join need not be sent to the log again.
     pub fn listed_children(&self, queue: &str, serial: u64, join: &str) -> u64 {
         let join = self
             .join_named(queue, serial, join)
             .and_then(|id| self.jobs.joins.get(id));
-        join.map_or(0, |join| join.counts.total)
+        join.filter(|join| !join.renews())
+            .map_or(0, |join| join.counts.total)
     }
 
     /// Returns whether the job's progress was stored less than `PROGRESS_PERIOD_MS` ago, so that a new report should
@@ -85,7 +86,14 @@ impl State {
             .clone_into(&mut shown.name);
         (shown.kind, shown.state) = (step.kind(), step.state());
         (shown.started_ms, shown.ended_ms) = (moment(step.start_ms), step.end_ms.map(moment));
-        shown.children = step.join().and_then(|id| Some(self.jobs.joins.get(id)?.counts));
+        let join = step.join().and_then(|id| self.jobs.joins.get(id));
+        shown.children = join.map(|join| join.counts);
+        // `step.end_ms` says when the handler got past the join, which includes the time until a worker was free.
+        let ended =
+            join.filter(|join| join.is_complete || (join.is_listed && join.has_all_ends() && !join.renews()));
+        if let Some(date_ms) = ended.and_then(|join| join.outcome.date_ms) {
+            shown.ended_ms = Some(date_ms.cast_signed().max(shown.started_ms));
+        }
         shown
     }
 

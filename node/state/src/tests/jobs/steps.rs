@@ -1,6 +1,8 @@
 //! Tests steps, signals and children.
 
+mod names_and_keys;
 mod restored;
+mod retries;
 mod silence;
 
 use std::sync::Arc;
@@ -102,10 +104,18 @@ fn member(token: u64) -> WorkAction {
 impl Case {
     /// Returns a queue whose only job `p` runs.
     fn with_parent() -> (Self, Receipt) {
-        let mut case = Self::new();
-        case.send(job("p"));
+        Self::running(6, job("p"))
+    }
+
+    fn running(format: u32, job: Record) -> (Self, Receipt) {
+        let mut case = Self::in_format(format, ClusterLimits::default());
+        case.send(job);
         let receipt = case.take();
         (case, receipt)
+    }
+
+    fn switch(&mut self) {
+        self.upkeep(Upkeep::Format(6, ClusterLimits::default()));
     }
 
     fn held_by(&self, token: u64) -> Option<Receipt> {

@@ -15,11 +15,11 @@ fn terms(replaces: bool, max_delay_ms: Option<u64>) -> Terms {
     }
 }
 
-fn keeping(id: &str) -> Record {
+pub(super) fn keeping(id: &str) -> Record {
     job_with(id, Some(terms(false, None)), None)
 }
 
-fn replacing(id: &str) -> Record {
+pub(super) fn replacing(id: &str) -> Record {
     job_with(id, Some(terms(true, None)), None)
 }
 

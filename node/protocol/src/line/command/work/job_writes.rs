@@ -25,7 +25,7 @@ const USAGE_DONE: LineError = LineError::Usage(
     "DONE <queue> <bytes> --receipt <receipt> [--type <content type> | --missing <cause>] [--with <count>]",
 );
 const USAGE_FAIL: LineError = LineError::Usage(
-    "FAIL <queue> --receipt <receipt> --error <text> [--kind <kind>] [--delay <ms> | --reject]",
+    "FAIL <queue> --receipt <receipt> --error <text> [--kind <kind>] [--join <name>] [--delay <ms> | --reject]",
 );
 const BAD_NAME: LineError = LineError::Usage(
     "a name, a version, a kind and a content type have 1 to 256 bytes and no control characters",
@@ -73,6 +73,8 @@ pub struct FailCommand {
     pub receipt: String,
     pub error: String,
     pub kind: Option<String>,
+    /// The join whose children have caused the error. A retry of the job runs those children again.
+    pub join: Option<String>,
     /// Replaces the queue's backoff.
     pub delay_ms: Option<u64>,
     /// Whether the job is dead without further attempts.
@@ -261,6 +263,7 @@ impl<'a> JobWrite<'a> {
             receipt: options.receipt()?,
             error: options.read("--error", lossy)?.ok_or(USAGE_FAIL)?,
             kind: options.read("--kind", decoded)?,
+            join: options.read("--join", decoded)?,
             delay_ms: options.millis("--delay")?,
             rejects: options.take("--reject").is_some(),
         };
@@ -295,6 +298,7 @@ impl<'a> JobWrite<'a> {
                 check(!fail.receipt.is_empty() && !fail.error.is_empty(), USAGE_FAIL)?;
                 check(!fail.rejects || fail.delay_ms.is_none(), USAGE_FAIL)?;
                 check(fail.delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY)?;
+                fail.join.as_deref().map_or(Ok(()), check_name)?;
                 fail.kind.as_deref().map_or(Ok(()), check_name)
             }
         }
@@ -321,6 +325,7 @@ impl<'a> JobWrite<'a> {
                 push_encoded_option(out, "receipt", &fail.receipt);
                 push_encoded_option(out, "error", &kept_error(&fail.error));
                 push_text(out, "kind", fail.kind.as_deref());
+                push_text(out, "join", fail.join.as_deref());
                 push_given(out, "delay", fail.delay_ms);
                 if fail.rejects {
                     push_words(out, &["", "--reject"]);

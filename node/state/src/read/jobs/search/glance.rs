@@ -74,7 +74,7 @@ impl State {
                 glance.is_suspect =
                     has_text(&card.id) || self.jobs.labels.text(card.name).is_some_and(&mut has_text);
                 let result = card.end.as_ref().and_then(|end| match end.result {
-                    StoredResult::Note(offset) => Some((1, offset)),
+                    StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => Some((1, offset)),
                     StoredResult::Released(offset) => Some((2, offset)),
                     StoredResult::None | StoredResult::NoRoom => None,
                 });

@@ -1,0 +1,161 @@
+//! Makes one retry of a parent repair its children, too.
+//!
+//! A complete join ignores its children, so that each run of the parent sees the same outcomes. A retry *reopens* the
+//! join: its dead children are retried, and the parent lists its children and waits for them again.
+//!
+//! A worker can *blame* a join for its job's error. That join is reopened even if later steps are stored. Its children
+//! that have ended without a result are *renewed*: their data may be deleted, so each is stored as a new job from the
+//! parent's list. Only a blamed join renews children, because a parent that never reads the results misses none.
+
+use wiber_protocol::{
+    job::{AttemptOutcome, FLOWS_FORMAT, JobStatus, StepKind},
+    job_op::{HEADER_FAILED_JOIN, NOTES_TOPIC},
+    jobs::RESULTS_PREFIX,
+    record::Record,
+};
+
+use crate::{
+    State,
+    jobs::{Card, Child, Chore, Join, Link, Slot, Stage, Step, StoredResult},
+    mutant::{self, Mutant},
+};
+
+impl State {
+    /// Marks the join that `error` names. `error` is the note of the job's last attempt.
+    pub(super) fn blame_join(&mut self, card: &Card, error: &Record) {
+        if self.format.at_least(FLOWS_FORMAT)
+            && !mutant::is_broken(Mutant::FailedJoinStaysClosed)
+            && let Some((_, name)) = error
+                .headers
+                .iter()
+                .find(|(header, _)| header == HEADER_FAILED_JOIN)
+            && let Some(id) = self
+                .jobs
+                .find_step(card, StepKind::Join, name)
+                .and_then(|step| step.join())
+        {
+            self.jobs
+                .joins
+                .edit(id, |join| join.outcome.is_blamed |= join.is_final());
+        }
+    }
+
+    /// Removes the mark from a complete join when another attempt begins, which may get past the error.
+    pub(super) fn forget_blame(&mut self, card: &Card) {
+        for id in card.steps.iter().filter_map(Step::join) {
+            if self
+                .jobs
+                .joins
+                .get(id)
+                .is_some_and(|join| join.outcome.is_blamed && join.is_complete)
+            {
+                self.jobs.joins.edit(id, |join| join.outcome.is_blamed = false);
+            }
+        }
+    }
+
+    /// Reopens the joins of a job that was retried during its backoff.
+    pub(super) fn retry_failed_parent(&mut self, number: u64, slot: Slot) {
+        if self.format.at_least(FLOWS_FORMAT)
+            && let Some(card) = self.jobs.cards.get(number, slot)
+            && let Some((AttemptOutcome::Failed, _)) = card.runs.last().and_then(|run| run.end)
+        {
+            self.reopen_joins(number, slot, &card);
+        }
+    }
+
+    /// Reopens the blamed join of a retried parent. Also reopens each join with dead children on whose outcomes no
+    /// stored step or join can depend, because those children have probably caused the failure.
+    pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
+        let (mut has_later_step, mut later_join_ms) = (false, None);
+        for (at, step) in card.steps.iter().enumerate().rev() {
+            has_later_step |= step.stage == Stage::Value;
+            let Some(id) = step.join() else { continue };
+            // A later join can depend on this one only if it began after this one ended.
+            let is_last = !has_later_step && later_join_ms < step.end_ms;
+            let join = self.jobs.joins.get(id).filter(Join::is_final);
+            if join.is_some_and(|join| join.outcome.is_blamed || (is_last && join.counts.dead > 0)) {
+                self.jobs.joins.edit(id, |join| {
+                    (join.is_complete, join.chore) = (false, Some(Chore::default()));
+                });
+                self.jobs
+                    .cards
+                    .edit(number, slot, |card| card.steps[at].end_ms = None);
+                self.date_join(id);
+            }
+            later_join_ms = later_join_ms.max(Some(step.start_ms));
+        }
+    }
+
+    /// Returns whether a child of the join `id` has ended without a result, and cannot be retried.
+    pub(super) fn lacks_result(&self, id: u64, (position, child): (u64, Child)) -> bool {
+        let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
+            return true;
+        };
+        match self.standing(
+            child.number,
+            Slot::Offset(child.offset),
+            Some(&card),
+            self.clock_ms,
+        ) {
+            None | Some((JobStatus::Cancelled | JobStatus::Lost, _)) => true,
+            Some((JobStatus::Done, _)) => match card.end.map_or(StoredResult::None, |end| end.result) {
+                StoredResult::None => card.keep_result_ms == 0,
+                StoredResult::EmptyNote(_) => false,
+                StoredResult::NoRoom => true,
+                StoredResult::Note(offset) => {
+                    self.topics
+                        .get(NOTES_TOPIC)
+                        .and_then(|notes| notes.size_of(offset))
+                        == Some(0)
+                }
+                StoredResult::Released(offset) => {
+                    let topic = [RESULTS_PREFIX, &self.jobs.register(child.number).queue].concat();
+                    let row = self.topics.table(&topic).and_then(|table| table.get(offset));
+                    row.is_none_or(|row| row.ends_key)
+                }
+            },
+            Some(_) => false,
+        }
+    }
+
+    /// Gives the place `link` to the job `new`, which was just stored. The new job inherits the steps of the old one,
+    /// so that no stored step runs again. The old job then expires like a job without a parent.
+    pub(super) fn renew_child(&mut self, link: Link, new: Child) {
+        let old = self.jobs.joins.children(link.join, link.position).next();
+        self.jobs.joins.replace(link, new);
+        let Some((number, slot)) = old.map(|(_, old)| (old.number, Slot::Offset(old.offset))) else {
+            return;
+        };
+        let is_own = |card: &Card| {
+            card.parent
+                .is_some_and(|of| (of.join, of.position) == (link.join, link.position))
+        };
+        let Some(card) = self.jobs.cards.get(number, slot).filter(is_own) else {
+            return;
+        };
+        let (register, mut steps) = (self.jobs.register(number), Vec::new());
+        let is_deleted = register.is_closed || register.has_purged(slot, &card);
+        self.jobs.cards.edit(number, slot, |card| {
+            card.parent = None;
+            if !is_deleted {
+                steps = std::mem::take(&mut card.steps);
+            }
+        });
+        for step in &mut steps {
+            // The times of steps count from their job's enqueue.
+            (step.start_ms, step.end_ms) = (0, step.end_ms.and(Some(0)));
+            if let Some(id) = step.join() {
+                self.jobs.joins.edit(id, |join| {
+                    join.parent = (new.number, new.offset);
+                    // If the old job ended while it waited here, these children were cancelled with it.
+                    join.outcome.is_blamed = join.is_listed && !join.is_complete;
+                });
+            }
+        }
+        self.edit_card(new.number, Slot::Offset(new.offset), |card| {
+            card.steps.append(&mut steps);
+        });
+        self.review_job(number, slot);
+    }
+}

@@ -1,0 +1,192 @@
+//! Tests that unique names and keys stay taken while a handler runs, and never make jobs wait for each other. Log
+//! format 5 shows each fault as it was released.
+
+use wiber_protocol::{
+    settings::TopicPolicy,
+    work::{GroupChanges, OnExhausted, Order},
+    work_op::{Expiry, Parting},
+};
+
+use super::{
+    super::unique::{keeping, replacing},
+    *,
+};
+
+const CHANGED: PublishOutcome = PublishOutcome::Work(WorkOutcome::Done(0));
+
+impl Case {
+    fn set(&mut self, change: impl FnOnce(&mut GroupChanges)) -> PublishOutcome {
+        let mut changes = GroupChanges::default();
+        change(&mut changes);
+        self.send(work(&key(), WorkAction::Define { start: None, changes }))
+    }
+
+    fn set_order(&mut self, order: Order) -> PublishOutcome {
+        self.set(|changes| changes.order = Some(order))
+    }
+
+    fn extend(&mut self, receipt: Receipt) -> PublishOutcome {
+        self.send(work(
+            &key(),
+            WorkAction::Answer {
+                receipt,
+                verdict: Verdict::Extend,
+            },
+        ))
+    }
+}
+
+#[test]
+fn a_cancelled_job_keeps_its_name_while_its_worker_extends_it_even_after_a_timeout() {
+    for (format, expected) in [(5, "waiting"), (6, "delayed")] {
+        for silence_ms in [0, 30_000] {
+            let (mut case, receipt) = Case::running(format, keeping("a"));
+            case.wait(silence_ms);
+            case.extend(receipt);
+            case.steer(Steering::Cancel, &["a"]);
+            case.send(replacing("b"));
+            for _ in 0..3 {
+                case.wait(20_000);
+                assert!(matches!(
+                    case.extend(receipt),
+                    PublishOutcome::Work(WorkOutcome::Expired(_))
+                ));
+            }
+            assert_eq!(case.states("b"), expected);
+            case.wait(30_000);
+            assert_eq!(case.states("a b"), "cancelled waiting");
+        }
+    }
+}
+
+#[test]
+fn a_purged_job_keeps_its_name_until_its_worker_answers() {
+    let (mut case, receipt) = Case::running(6, keeping("a"));
+    case.change_topic(
+        "q",
+        TopicAction::Purge {
+            before: None,
+            key: None,
+        },
+    );
+    case.send(replacing("b"));
+    for _ in 0..3 {
+        case.wait(20_000);
+        case.extend(receipt);
+    }
+    assert_eq!(case.states("b"), "delayed");
+    case.answer(receipt, NACK);
+    assert_eq!(case.states("a b"), "cancelled waiting");
+}
+
+#[test]
+fn a_step_enqueues_the_successor_of_its_own_job() {
+    for (format, expected) in [(5, ""), (6, "b")] {
+        let (mut case, receipt) = Case::running(format, keeping("a"));
+        case.apply(step(receipt, "s", VALUE, vec![keeping("b"), keeping("c")]));
+        assert_eq!(case.listed(Some(JobStatus::Delayed)), expected);
+        case.answer(receipt, Verdict::Ack);
+        assert_eq!(case.listed(Some(JobStatus::Waiting)), expected);
+    }
+}
+
+#[test]
+fn a_parked_job_is_retried_before_the_job_that_has_its_name_and_waits_for_its_key() {
+    for (format, next, is_retried) in [(5, "a2", false), (6, "b", false), (6, "a2", true)] {
+        let (mut case, receipt) = Case::running(format, keeping("a"));
+        case.set(|changes| {
+            (changes.order, changes.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
+        });
+        case.answer(receipt, REJECT);
+        case.send(keeping(next));
+        assert_eq!(
+            case.steer(Steering::Retry, &["a"]),
+            (is_retried.into(), (!is_retried).into())
+        );
+        if is_retried {
+            let receipt = case.take();
+            case.send(replacing("c"));
+            assert_eq!(case.states("a a2 c"), "running cancelled delayed");
+            case.answer(receipt, Verdict::Ack);
+            assert_eq!(case.states("c"), "waiting");
+        }
+    }
+}
+
+#[test]
+fn a_retried_job_keeps_its_receipt_when_a_full_disk_excuses_its_attempt() {
+    for (format, expected) in [
+        (5, WorkOutcome::Expired(Expiry::Done)),
+        (6, WorkOutcome::Done(30_000)),
+    ] {
+        let (mut case, receipt) = Case::running(format, job("p"));
+        case.answer(receipt, REJECT);
+        case.steer(Steering::Retry, &["p"]);
+        case.send(knowing(member(901)));
+        let receipt = case.held_by(901).unwrap();
+        case.send(work(
+            &key(),
+            WorkAction::Leave {
+                token: 901,
+                parting: Parting::Excused,
+            },
+        ));
+        assert_eq!(case.extend(receipt), PublishOutcome::Work(expected));
+    }
+}
+
+#[test]
+fn the_order_by_key_is_refused_while_a_parent_may_wait_for_a_child_with_a_key() {
+    let refused = PublishOutcome::Work(WorkOutcome::KeyedChildren);
+    let ((mut case, receipt), mut changes) = (Case::with_parent(), QueueChanges::default());
+    assert_eq!(case.join(receipt, "p1"), SLEEPING);
+    changes.group.order = Some(Order::Key);
+    assert_eq!(case.send(work(&key(), WorkAction::Declare(changes))), refused);
+    case.run(REJECT);
+    let receipt = case.take();
+    assert_eq!(case.join(receipt, "p1"), STORED);
+    case.answer(receipt, REJECT);
+    assert_eq!(case.set_order(Order::Key), refused);
+    case.steer(Steering::Cancel, &["p"]);
+    assert_eq!(case.set_order(Order::Key), CHANGED);
+}
+
+#[test]
+fn without_the_order_a_parent_unlocks_its_key_at_its_sleep_at_the_change_and_at_the_switch() {
+    let ways = ["switch on off join", "join on switch off", "on off join switch"];
+    for (way, lanes) in ways.into_iter().flat_map(|way| [(way, 0), (way, 1)]) {
+        let (mut case, receipt) = Case::running(5, job("p"));
+        case.set(|changes| changes.lanes = Some(lanes));
+        for event in way.split(' ') {
+            case.send(knowing(WorkAction::Pull {
+                token: 900,
+                max: (event != "on").into(),
+            }));
+            assert_eq!(case.held_by(900), None, "{way}");
+            match event {
+                "switch" => case.switch(),
+                "on" => assert_eq!(case.set_order(Order::Key), CHANGED),
+                "off" => assert_eq!(case.set_order(Order::None), CHANGED),
+                _ => assert_eq!(case.join(receipt, "p1"), SLEEPING),
+            }
+        }
+        case.apply(vec![job("p2"), job("p3")]);
+        case.run(Verdict::Ack);
+        for receipt in [case.take(), case.take()] {
+            case.answer(receipt, Verdict::Ack);
+        }
+        case.run(Verdict::Ack);
+        assert_eq!(case.states("p p1 p2 p3"), "done done done done", "{way}");
+    }
+}
+
+#[test]
+fn a_child_does_not_displace_its_parent() {
+    let refused = Err(StepRefusal::ChildReplacesParent);
+    for (format, expected) in [(5, (SLEEPING, "cancelled")), (6, (refused, "running"))] {
+        let ((mut case, receipt), mut settings) = (Case::running(format, job("p")), TopicPolicy::DEFAULT);
+        settings.keep_per_key = Some(1);
+        case.change_topic("q", TopicAction::Set(settings.all()));
+        assert_eq!((case.join(receipt, "a p1"), &*case.states("p")), expected);
+    }
+}
