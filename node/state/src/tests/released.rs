@@ -9,8 +9,8 @@ use super::random_log::RandomLog;
 const ENTRIES: u64 = 1_500;
 
 /// Returns the checksum of all outcomes and deliveries of a log, and of its saved state at the end of each index segment.
-fn checksum(log: RandomLog) -> u32 {
-    let (mut log, mut sum) = (log.up_to_format(4), 0);
+fn checksum(log: RandomLog, format: u32) -> u32 {
+    let (mut log, mut sum) = (log.up_to_format(format), 0);
     for _ in 0..ENTRIES {
         let applied = log.step();
         let grants: Vec<_> = applied.deliveries.iter().map(|of| &of.grants).collect();
@@ -25,13 +25,13 @@ fn checksum(log: RandomLog) -> u32 {
 
 #[test]
 fn logs_about_everything_give_the_released_outcomes_and_states() {
-    let sums = [0, 1, 2, 3].map(|seed| checksum(RandomLog::new(seed)));
+    let sums = [0, 1, 2, 3].map(|seed| checksum(RandomLog::new(seed), 4));
     assert_eq!(sums, [0x3c16_e673, 0x9a2b_d1dc, 0x8cda_df39, 0xe560_57be]);
 }
 
 #[test]
 fn logs_about_jobs_give_the_released_outcomes_and_states() {
-    let sums = [0, 1, 2, 3, 4, 5, 6, 7].map(|seed| checksum(RandomLog::of_jobs(seed)));
+    let sums = [0, 1, 2, 3, 4, 5, 6, 7].map(|seed| checksum(RandomLog::of_jobs(seed), 4));
     assert_eq!(
         sums,
         [
@@ -45,4 +45,11 @@ fn logs_about_jobs_give_the_released_outcomes_and_states() {
             0xbe86_dca2
         ]
     );
+}
+
+/// Release a80f61d9 has computed this checksum.
+#[test]
+fn logs_about_queues_give_the_released_outcomes_and_states_of_format_5() {
+    let sum = (0..4).fold(0, |sum, seed| sum ^ checksum(RandomLog::of_queue(seed), 5));
+    assert_eq!(sum, 0x0fc3_64ad);
 }

@@ -1,6 +1,7 @@
 //! Tests steps, signals and children.
 
 mod names_and_keys;
+mod random;
 mod restored;
 mod retries;
 mod silence;
