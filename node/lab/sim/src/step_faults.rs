@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// The longest wait for full disks, and how long they then stay full.
-const FILLING: Duration = Duration::from_secs(8);
+const FILLING: Duration = Duration::from_secs(30);
 const FULL: Duration = Duration::from_secs(3);
 /// Disks that are full for this long drop even the results that parents need.
-const LONG_FULL: Duration = Duration::from_secs(25);
+const LONG_FULL: Duration = Duration::from_secs(35);
 /// How long the pairs may take to meet, and then to end.
 const MEETING: Duration = Duration::from_secs(40);
 const CROWDING_PAUSE: Duration = Duration::from_millis(30);
@@ -50,7 +50,7 @@ pub(crate) fn prepare(cluster: &Cluster) {
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     await_pairs(cluster, &[Count::PairMet, Count::PairAwaitsFullDisk]).await;
     if fills_disks(cluster) {
-        fill_disks(cluster).await;
+        fill_disks(cluster, clients).await;
     } else if cluster.world.seed().is_multiple_of(3) {
         replace_leader(cluster).await;
     }
@@ -83,7 +83,7 @@ async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
     }
 }
 
-async fn fill_disks(cluster: &Cluster) {
+async fn fill_disks(cluster: &Cluster, clients: &Clients) {
     // Another program takes all the space that cleaning frees.
     let crowd = || {
         for host in cluster.hosts.iter() {
@@ -91,7 +91,14 @@ async fn fill_disks(cluster: &Cluster) {
         }
         cluster.is_full()
     };
-    let are_full = timeout(FILLING, until(crowd)).await.is_ok();
+    // The jobs alone may write too little to use up the space that the log has already taken.
+    let filling = async {
+        while !crowd() {
+            clients.publish_once(0).await;
+            sleep(CROWDING_PAUSE / 3).await;
+        }
+    };
+    let are_full = timeout(FILLING, filling).await.is_ok();
     say!(cluster.world, "RUN", "the disks are full: {are_full}");
     let world = &cluster.world;
     let is_long = world
