@@ -70,6 +70,8 @@ pub struct JobOptions {
     pub keep_result_ms: Option<u64>,
     /// Whether the job is answered like a message, so that a known id refuses its batch. It excludes `unique`.
     pub is_sole: bool,
+    /// Whether replacing another user's delayed job is refused, even with the right `manage`. It needs nodes of version 0.4.0.
+    pub only_own: bool,
 }
 
 /// The answer to an enqueue.

@@ -85,6 +85,12 @@ impl Session {
         }
     }
 
+    /// Like [`Self::confirmed_replica`], but an earlier confirmation does not count.
+    pub(super) async fn confirmed_anew(&self) -> Result<Arc<Replica>, AccessError> {
+        (self.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
+        self.confirmed_replica().await
+    }
+
     /// Returns the replica once it has applied everything that was committed before the call.
     pub(super) async fn strong_replica(&self) -> Result<Arc<Replica>, AccessError> {
         let replica = self.broker.serving()?;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use wiber_api::role::UserRole;
 use wiber_client::{Delay, JobOptions, NewJob, OnDuplicate, Publish, PublishOptions};
 use wiber_protocol::{
-    job::MAX_PRIORITY,
+    job::{FLOWS_FORMAT, MAX_PRIORITY},
     line::{check_id, check_key, check_name, check_topic},
 };
 
@@ -122,7 +122,7 @@ impl JobToAdd {
         check_one_delay(self.delay_ms, self.at)
     }
 
-    fn into_job(self) -> NewJob {
+    fn into_job(self, only_own: bool) -> NewJob {
         let body = self.text.map(String::into_bytes).or(self.base64).or(self.data);
         let message = Publish::new("", body.unwrap_or_default()).options(PublishOptions {
             key: self.key,
@@ -134,7 +134,7 @@ impl JobToAdd {
         (options.name, options.priority) = (self.name, self.priority.unwrap_or(0));
         (options.unique, options.on_duplicate) = (self.unique, self.on_duplicate.unwrap_or_default());
         (options.max_deliveries, options.max_delay_ms) = (self.max_deliveries, self.max_delay_ms);
-        options.keep_result_ms = self.keep_result_ms;
+        (options.keep_result_ms, options.only_own) = (self.keep_result_ms, only_own);
         let headers = self.headers.into_iter().flatten();
         headers.fold(NewJob::from(message).options(options), |job, (key, value)| {
             job.header(key, value)
@@ -173,10 +173,10 @@ impl FromParams for FurtherJob {
 }
 
 impl FurtherJob {
-    pub(super) fn into_publish(mut self, own_queue: &str) -> Publish {
+    pub(super) fn into_publish(mut self, own_queue: &str, only_own: bool) -> Publish {
         let id = self.job.id.take();
         id.into_iter()
-            .fold(self.job.into_job(), NewJob::id)
+            .fold(self.job.into_job(only_own), NewJob::id)
             .to(self.queue.as_deref().unwrap_or(own_queue))
     }
 }
@@ -235,6 +235,11 @@ enum Added {
     },
 }
 
+/// Returns whether `role` must leave the delayed jobs of other users alone. In an older log format, a node may not know the option.
+pub(super) fn replaces_only_own(gateway: &GatewayState, role: UserRole) -> bool {
+    role < UserRole::Operate && gateway.cluster.log_format() >= Some(FLOWS_FORMAT)
+}
+
 async fn enqueue(
     State(gateway): State<GatewayState>,
     Extension(role): Extension<UserRole>,
@@ -249,11 +254,12 @@ async fn enqueue(
         .messages
         .running_client()?
         .creating_queues(role == UserRole::Operate);
+    let only_own = replaces_only_own(&gateway, role);
     let (is_batch, jobs) = (jobs.is_some(), jobs.unwrap_or_else(|| vec![job]));
     let are_ids_made: Vec<_> = jobs.iter().map(|job| job.id.is_none()).collect();
     let jobs = jobs
         .into_iter()
-        .map(|mut job| (job.id.take(), job.into_job().to(&queue)));
+        .map(|mut job| (job.id.take(), job.into_job(only_own).to(&queue)));
     let messages = messages
         .into_iter()
         .flatten()

@@ -1,7 +1,8 @@
 //! The routes with which the page of a job acts. They take the job's serial, so that they never hit a newer job with its id.
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
+use wiber_api::role::UserRole;
 use wiber_client::{JobOptions, JobSignal, NewJob, OnDuplicate, Steered};
 use wiber_protocol::{
     job::Enqueued,
@@ -10,7 +11,9 @@ use wiber_protocol::{
 };
 
 use super::{
-    answer, handle,
+    answer,
+    enqueue::replaces_only_own,
+    handle,
     page_reads::{take_values, whole},
     step_writes::Signalled,
 };
@@ -126,6 +129,7 @@ from_params!(JobCopy {
 });
 
 async fn again(
+    Extension(role): Extension<UserRole>,
     State(gateway): State<GatewayState>,
     PathOf(queue): PathOf<String>,
     _: QueryOf<NoParams>,
@@ -140,6 +144,7 @@ async fn again(
     let mut options = JobOptions::default();
     if asked.replaces && old.unique.is_some() && !old.state.has_ended() {
         options.on_duplicate = OnDuplicate::Replace;
+        options.only_own = replaces_only_own(&gateway, role);
     }
     (options.name, options.priority) = (old.name, old.priority.unwrap_or(0));
     (options.max_deliveries, options.unique) = (old.max_deliveries, old.unique);

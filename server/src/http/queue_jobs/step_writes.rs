@@ -16,7 +16,10 @@ use wiber_client::{
 };
 use wiber_protocol::{job::MAX_WAIT_MS, line::check_name};
 
-use super::{enqueue::FurtherJob, handle, no_job, queue_error};
+use super::{
+    enqueue::{FurtherJob, replaces_only_own},
+    handle, no_job, queue_error,
+};
 use crate::{
     batch_message::BatchMessage,
     connections::Connection,
@@ -54,6 +57,7 @@ pub(super) struct Handler {
     pub(super) group: Group,
     queue: String,
     trace: TraceContext,
+    only_own: bool,
 }
 
 impl FromRequestParts<GatewayState> for Handler {
@@ -75,6 +79,7 @@ impl FromRequestParts<GatewayState> for Handler {
             group: client.group(&queue, &group).deadline(CHANGE_TIMEOUT),
             queue,
             trace,
+            only_own: replaces_only_own(gateway, *request.extensions.get().unwrap_or(&UserRole::Publish)),
         })
     }
 }
@@ -88,7 +93,7 @@ impl Describe for Handler {
 impl Handler {
     fn jobs(&self, jobs: Vec<FurtherJob>) -> impl Iterator<Item = Publish> {
         jobs.into_iter()
-            .map(|job| self.trace.add_to(job.into_publish(&self.queue)))
+            .map(|job| self.trace.add_to(job.into_publish(&self.queue, self.only_own)))
     }
 
     async fn write(&self, receipt: &str, step: Step) -> Result<Json<StepAnswer>, ApiError> {

@@ -45,8 +45,7 @@ impl Session {
         if !self.cancels_only_some(topic, only_own).await? {
             return Ok(());
         }
-        (self.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
-        let replica = self.confirmed_replica().await?;
+        let replica = self.confirmed_anew().await?;
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let request = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());

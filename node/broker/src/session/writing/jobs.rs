@@ -150,11 +150,22 @@ impl Writer {
         );
         let message = self.message(command).await?;
         session.check_job_format().await?;
-        let may_manage = replaces
+        let mut may_manage = replaces
             && match session.authorize(SubjectUse::manage(queue, None)).await {
                 Err(AccessError::Forbidden(_)) => false,
                 checked => checked.map(|()| true)?,
             };
+        if let Some(unique) = options
+            .unique
+            .as_deref()
+            .filter(|_| may_manage && options.only_own)
+        {
+            let replica = Box::pin(session.confirmed_anew()).await?;
+            let state = replica.state.read();
+            may_manage = state
+                .user_of_delayed_name(queue, unique)
+                .is_none_or(|user| Some(user) == session.user());
+        }
         let terms = Terms {
             priority: options.priority,
             max_deliveries: options.max_deliveries,

@@ -159,8 +159,12 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     expect("PUT /api/queues/mails", "{}", "HTTP/1.1 20");
     for (user, status) in [("metrics", "200 OK"), ("admin", "403 Forbidden")] {
         cluster.stdout_of(&[
-            "jobs", "add", "mails", "x", "--delay", "1h", "--id", user, "--user", user,
+            "jobs", "add", "mails", "x", "--delay", "1h", "--id", user, "--unique", user, "--user", user,
         ]);
+        let job = format!(r#"{{"id":"new","unique":"{user}","on_duplicate":"replace"}}"#);
+        if user == "admin" {
+            expect_with(&publisher, "POST /api/queues/mails/jobs", &job, status);
+        }
         expect_with(
             &publisher,
             &format!("DELETE /api/topics/mails/delayed/{user}"),

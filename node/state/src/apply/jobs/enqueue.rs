@@ -398,6 +398,16 @@ impl State {
             .map(|(slot, _)| slot)
     }
 
+    /// Returns the user who has enqueued the delayed job with this unique name.
+    pub fn user_of_delayed_name(&self, queue: &str, unique: &str) -> Option<&str> {
+        let number = self.jobs.number_of(queue)?;
+        let claimants = self.claimants(number, digest(number, unique));
+        let (_, card) = claimants
+            .filter(|(slot, _)| slot.offset().is_none())
+            .max_by_key(|(_, card)| card.is_held())?;
+        self.jobs.labels.text(card.user)
+    }
+
     /// Returns the user who has enqueued the delayed job `id`.
     pub fn user_of_delayed(&self, queue: &str, id: &str) -> Option<&str> {
         let number = self.jobs.number_of(queue)?;

@@ -96,8 +96,9 @@ pub(super) fn push_text(out: &mut Vec<u8>, name: &str, text: Option<&str>) {
 }
 
 impl JobOptions {
-    const WORDS: [&str; 8] = [
+    const WORDS: [&str; 9] = [
         "--sole",
+        "--own",
         "--name",
         "--priority",
         "--max-deliveries",
@@ -124,6 +125,7 @@ impl JobOptions {
             max_delay_ms: options.millis("--max-delay")?,
             keep_result_ms: options.millis("--keep-result")?,
             is_sole: options.take("--sole").is_some(),
+            only_own: options.take("--own").is_some(),
         })
     }
 
@@ -164,6 +166,9 @@ impl JobOptions {
         }
         push_given(out, "max-delay", self.max_delay_ms);
         push_given(out, "keep-result", self.keep_result_ms);
+        if self.only_own {
+            out.extend_from_slice(b" --own");
+        }
         if self.is_sole {
             out.extend_from_slice(b" --sole");
         }
@@ -224,7 +229,7 @@ impl<'a> JobWrite<'a> {
             let Some(name) = JobOptions::WORDS.into_iter().find(|name| *name == option) else {
                 return of_message.take(option, rest);
             };
-            let (value, rest) = if name == "--sole" {
+            let (value, rest) = if matches!(name, "--sole" | "--own") {
                 ("", rest)
             } else {
                 take_word(rest, USAGE_ENQUEUE)?
