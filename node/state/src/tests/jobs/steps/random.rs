@@ -65,7 +65,7 @@ fn of_operator(dice: &mut RandomLog, offset: u64) -> Record {
     let steer = |steering| {
         let serials = vec![2 * offset];
         record("q", |extras| {
-            extras.job_op = Some(JobOp::Steer { steering, serials }.into())
+            extras.job_op = Some(JobOp::Steer { steering, serials }.into());
         })
     };
     match dice.below(9) {
@@ -74,7 +74,7 @@ fn of_operator(dice: &mut RandomLog, offset: u64) -> Record {
         6 => {
             let (before, key) = (None, Some(dice.below(4).to_string()));
             record("q", |extras| {
-                extras.topic_op = Some(TopicAction::Purge { before, key })
+                extras.topic_op = Some(TopicAction::Purge { before, key });
             })
         }
         choice => {
