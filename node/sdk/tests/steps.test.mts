@@ -1,6 +1,7 @@
 /** Steps, progress, waits and joins, and what a handler can do wrong with them. */
 
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -13,6 +14,7 @@ import { SpanStatusCode } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import {
   Client,
+  Defer,
   type Handler,
   type Job,
   JobCancelled,
@@ -20,6 +22,7 @@ import {
   Queue,
   type QueueOptions,
   Reject,
+  Retry,
   Sleeping,
   TooLarge,
   use,
@@ -219,6 +222,42 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
     await limit("2");
     await waiting.result(PATIENCE_MS);
     assert.equal(charges, 3);
+  });
+
+  for (const [way, attempts] of Object.entries({ library: 1, node: 1, join: 1, retry: 2, mended: 2 })) {
+    test(`a wrapped refusal gets no further attempt: ${way}`, async (t) => {
+      const [out, options] = [newQueue(), way === "node" ? { key: "k".repeat(300) } : { id: "a b" }];
+      const handler = async (job: Job) => {
+        if (way === "join") await job.join("parts", Array(2).fill(out.message(1, { id: "same" })));
+        await assert.rejects(job.step("card", () => job.enqueue(out, 1, options)));
+        if (way === "mended") await job.step("card", () => {});
+        throw way === "retry" ? new Retry(0) : new Error("unpaid");
+      };
+      const handle = await start(t, handler, {}, newQueue({ maxDeliveries: 2 }));
+      await assert.rejects(handle.result(PATIENCE_MS));
+      assert.match(logOf(handle), new RegExp(`dead after attempt ${attempts}`));
+    });
+  }
+
+  test("a deferral drops and repeats nothing silently", async (t) => {
+    const [out, connection] = [newQueue(), new AsyncResource("shared")];
+    const handle = await start(t, async (job) => {
+      function* listed() {
+        job.publish("listed");
+        yield* [];
+      }
+      job.publish("repeated");
+      await job.step("bound", () => connection.runInAsyncScope(AsyncResource.bind(() => job.enqueue(out, "bound"))));
+      await job.step("query", () => connection.runInAsyncScope(() => job.publish("unbound")));
+      await job.join("parts", listed());
+      await assert.rejects(job.step("card", () => out.enqueue("failed").then(() => assert.fail())));
+      throw new Defer(3_600_000);
+    });
+    await until(() =>
+      logOf(handle).includes("drops a message to unbound, listed, which was added during query, parts,"),
+    );
+    assert.match(logOf(handle), /drops the messages to .*card, which will run again after the deferral/s);
+    assert.deepEqual(await textsOf(out), ["bound"]);
   });
 
   test("the parent of a dead child is dead at once, and one retry mends both", async (t) => {

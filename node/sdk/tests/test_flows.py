@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
+from wiber.connection import Answer, Connection, NodeFailed
 from wiber.testing import make_job, running
 
 APP = """
@@ -81,6 +83,57 @@ def test_a_refused_step_waits_or_is_dead(places: str, queue: wiber.Queue, shared
     assert len(worker.said("charged")) == 3
 
 
+@pytest.mark.parametrize("way", ["library", "node", "join", "retry", "mended"])
+def test_a_wrapped_refusal_gets_no_further_attempt(queue: wiber.Queue, way: str) -> None:
+    def handle(job: wiber.Job) -> None:
+        if way == "join":
+            job.join("parts", [queue.message(id="same")] * 2)
+        with contextlib.suppress(ValueError, wiber.Refused):
+            job.step("card", lambda: job.enqueue(queue, key="k" * 300, priority=0 if way == "node" else 9))
+        if way == "mended":
+            job.step("card", lambda: None)
+        raise wiber.Retry(0) if way == "retry" else OSError()
+
+    deaths = []
+    with wiber.Worker(queue, handle, on_dead=lambda job, _: deaths.append(job.attempt)):
+        queue.enqueue(max_deliveries=2)
+        assert wait_for("the death", lambda: deaths) == [2 if way in ("retry", "mended") else 1]
+
+
+def test_a_step_notices_a_full_disk_at_once(queue: wiber.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask = Connection.ask
+
+    async def refuse_steps(self: Connection, commands: bytes, count: int = 1) -> Answer:
+        if commands.startswith(b"STEP "):
+            raise NodeFailed("the leader's disk is full")
+        return await ask(self, commands, count)
+
+    monkeypatch.setattr(Connection, "ask", refuse_steps)
+    worker = wiber.Worker(queue, lambda job: job.step("card", lambda: 1), max_run=1)
+    with worker, pytest.raises(wiber.JobFailed, match="disk is full.*has run but is not stored"):
+        queue.enqueue(max_deliveries=1).result(PATIENCE)
+
+
+def test_a_deferral_drops_and_repeats_nothing_silently(queue: wiber.Queue, caplog: pytest.LogCaptureFixture) -> None:
+    def listed(job: wiber.Job) -> Iterator[wiber.Message]:
+        job.publish("stray")
+        yield from ()
+
+    def handle(job: wiber.Job) -> None:
+        job.publish("repeated")
+        job.join("parts", listed(job))
+        with contextlib.suppress(ZeroDivisionError):
+            job.step("card", lambda: (queue.enqueue(), 1 / 0))
+        raise wiber.Defer(3600)
+
+    with wiber.Worker(queue, handle):
+        job = queue.enqueue()
+        wait_for("the deferral", lambda: job.state() == "retrying")
+    assert "drops a message to stray, which was added during 'parts'" in caplog.text
+    assert f"drops the messages to {queue.name} " in caplog.text
+    assert "'card', which will run again after the deferral" in caplog.text
+
+
 @PLACES
 def test_one_retry_mends_a_parent_and_its_child(places: str, queue: wiber.Queue, start: Start, tmp_path: Path) -> None:
     worker, parent = start(sys.executable, "-m", "wiber", "work", "app", places), queue.enqueue({}, name="parent")
@@ -130,11 +183,17 @@ def test_only_a_caught_step_that_runs_again_is_warned_of(
     assert r"(a\nb) of test has caught the ZeroDivisionError of its step 'card', which will run again" in warning
 
 
-@pytest.mark.parametrize("cause", ["cancel", "max_run"])
+@pytest.mark.parametrize("cause", ["cancel", "max_run", "to_thread"])
 def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
     queue, release = wiber.Queue(new_queue, ack_timeout=2, max_deliveries=1), threading.Event()
-    with wiber.Worker(queue, lambda job: release.wait(job.data), concurrency=2, max_run=0.5):
+
+    def handle(job: wiber.Job) -> object:
+        if cause == "to_thread":
+            return job.astep("slow", lambda: asyncio.to_thread(release.wait, job.data))
+        return release.wait(job.data)
+
+    with wiber.Worker(queue, handle, concurrency=2, max_run=0.5):
         first = queue.enqueue(PATIENCE, unique="u", delay=0.01)
         wait_for("the start", lambda: first.state() == "running")
         if cause == "cancel":

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import middleware, sentry, threads, tracing
 from .cluster import log
+from .errors import Defer, JobCancelled, TimedOut
 from .failure import sendable
 from .job import CURRENT, Job
 from .message import RESULT_TTL, Encoded, encoded
@@ -104,6 +105,7 @@ class Caller:
 
         async def run() -> None:
             nonlocal outcome
+            threads.POOLED.set(pooled := set[Future[Any]]())
             try:
                 if job and (task := asyncio.current_task()):
                     job._notify = lambda: (
@@ -113,6 +115,9 @@ class Caller:
                 outcome = await start(), None
             except BaseException as error:  # noqa: BLE001 - It becomes the job's error.
                 outcome = None, error
+            # A cancellation ends the wait for a thread, but not the thread, which must keep the key and the unique name.
+            if job and isinstance(job.stopped, JobCancelled | TimedOut):
+                await asyncio.gather(*map(asyncio.wrap_future, pooled.copy()), return_exceptions=True)
 
         loop.call_soon_threadsafe(lambda: threads.spawn(run()).add_done_callback(lambda _: done(*outcome)))
 
@@ -158,6 +163,8 @@ class _Attempt(Running):
         if passage and (outcome := passage.outcome(error)) is not error:
             assert outcome is not None
             raise outcome
+        if passage and isinstance(error, Defer):
+            passage.warn_of_caught(None)
 
     def end(self, value: Any, error: BaseException | None) -> None:
         self._job._has_ended, self._job._notify = True, lambda: None

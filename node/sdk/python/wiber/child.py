@@ -94,6 +94,8 @@ async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> No
         running = caller.call(job)
         assert running, "the library's loop for handlers is never closed"
         ended = await running.ended
+        if job._passage and ended.error is not None:
+            job._passage.warn_of_strays()
         if job._passage and isinstance(job._passage.exit, Sleeping):
             ended = Ended(error=Sleeping())
         elif ended.error is not None:

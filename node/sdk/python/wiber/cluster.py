@@ -108,6 +108,7 @@ class Cluster:
         stores: bool = False,
         reads: bool = False,
         older: Callable[[], Request | None] | None = None,
+        fails_at: str | None = None,
     ) -> Answer:
         """Sends commands that are safe to repeat. First declares the queues that they need.
 
@@ -117,7 +118,7 @@ class Cluster:
 
         With `stores`, they add jobs to the needed queues, so a deleted one is declared again.
         `older` returns what a cluster before log format 5 gets instead. Without such a form, the request
-        fails there.
+        fails there. A node's failure with the text `fails_at` raises `Unavailable` at once.
         """
         is_open, may_declare_again = False, stores
         is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
@@ -139,6 +140,8 @@ class Cluster:
                     self.note_failure(link, failure)
                 self.avoid(link.address)
                 link.is_retired = True
+                if fails_at and fails_at in str(failure):
+                    raise Unavailable(str(failure)) from None
                 raise
 
         while True:

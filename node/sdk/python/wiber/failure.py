@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from . import middleware, sentry, threads
 from .cluster import Cluster, log
 from .errors import Defer, JobCrashed, Reject, Retry, WiberError
+from .finality import own_causes
 from .job import Job
 from .message import line, ms
 from .notices import warn_once
@@ -43,24 +44,16 @@ class Failure(Exception):
         self.text, self.kind, self.delay_ms, self.rejects, self.join = text, kind, delay_ms, rejects, join
 
 
-def _own_causes(error: BaseException) -> Iterator[WiberError]:
-    """Gives the library's errors among this one, its causes, and the members of its groups."""
-    pending, seen = list[BaseException | None]([error]), set[int]()
-    while pending:
-        if (cause := pending.pop()) is None or id(cause) in seen:
-            continue
-        seen.add(id(cause))
-        pending.append(cause.__cause__)
-        if type(cause).__name__ in ("ExceptionGroup", "BaseExceptionGroup"):
-            pending += getattr(cause, "exceptions", ())
-        if isinstance(cause, WiberError):
-            yield cause
-
-
-def _is_final(error: BaseException) -> bool:
+def _is_final(job: Job, error: BaseException) -> bool:
     if isinstance(error, Reject | Retry):
         return isinstance(error, Reject)
-    return any(cause._is_final for cause in _own_causes(error))
+    if any(cause._is_final for cause in own_causes(error)):
+        return True
+    refused = [step for step in [*job._passage.refused.values()] if not step.is_skipped()] if job._passage else []
+    if refused:
+        text = "%s gets no further attempt, which would repeat %s, whose message or value was refused"
+        log.warning(text, job._title, refused[0].title)
+    return bool(refused)
 
 
 def sendable(text: str) -> str:
@@ -103,8 +96,8 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
         sendable("".join(traceback.format_exception(error)).strip()),
         caller.worker._kind_of(job, error) or None,
         delay_ms(error, job.topic) if isinstance(error, Retry) else None,
-        _is_final(error),
-        next((cause._join for cause in _own_causes(error) if cause._join), None),
+        _is_final(job, error),
+        next((cause._join for cause in own_causes(error) if cause._join), None),
     )
     context = ended.context.copy() if ended.context else caller.fresh_context(job)
     if failure.rejects or job.is_last_attempt:

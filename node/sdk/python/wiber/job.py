@@ -13,7 +13,7 @@ from .errors import Defer, Reject, Seconds, TimedOut, WiberError, WorkerStopped,
 from .message import JOB_NAME, JobOptions, Message, Options, Record, printable
 from .passage import CURRENT, Passage
 from .step_requests import Link
-from .steps import Join, Step, Wait, enclosing
+from .steps import Join, Step, Wait, enclosing, note_stray
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -191,6 +191,8 @@ class Job(Record):
         if step := enclosing(self):
             return step.add(message)
         self._add_to_finish(message)
+        if self._passage:
+            note_stray(self._passage, message)
 
     def _add_to_finish(self, message: Message) -> None:
         if not self._has_ended:

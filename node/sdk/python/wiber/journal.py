@@ -130,6 +130,8 @@ class Journal:
             self._steps[Find(write.kind, write.name)] = None
             return answer
         except Refused as error:
+            if write.kind == "join" and refusals.is_id_taken(error):
+                error._is_final = refusals.repeats_id(self._job, write.messages)
             if error.code != "other_children":
                 raise
             lease.exit = Reject(str(error))
@@ -141,15 +143,21 @@ class Journal:
     async def _ask(self, command: Callable[[str], bytes], write: Write | None = None) -> Any:
         """Waits through an outage, because a step whose value is given up runs again."""
         job, needs, has_waited = self._job, needs_of(write.messages if write else ()), False
+        fails_at = refusals.FULL_DISK if write and write.kind == "step" else None
         while not self._lease.task.done():
             receipt = self._lease.receipt
             try:
                 asking = self._cluster.ask(
-                    command(receipt), needs=needs, stores=bool(needs), reads=not write, older=no_older_form
+                    command(receipt),
+                    needs=needs,
+                    stores=bool(needs),
+                    reads=not write,
+                    older=no_older_form,
+                    fails_at=fails_at,
                 )
                 return (await asking).document
             except Unavailable as error:
-                if write and write.kind == "step" and refusals.lacks_room(error):
+                if fails_at and refusals.lacks_room(error):
                     raise
                 if job.stopped or job.stopping:
                     raise self._end(WorkerStopped(f"the worker stops, and cannot reach the steps: {error}")) from None

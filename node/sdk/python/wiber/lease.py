@@ -86,6 +86,8 @@ class Lease:
             self._confirmed = -math.inf
         try:
             ended = await self._work()
+            if self.job._passage and ended.error is not None:
+                self.job._passage.warn_of_strays()
             if isinstance(self.exit, Sleeping):
                 log.debug("%s sleeps", self._name)
             elif ended.error is not None:

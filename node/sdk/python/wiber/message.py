@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from . import tracing
 from .errors import Refused, Seconds, seconds
+from .finality import validating
 from .notices import change_in, warn_once
 
 if TYPE_CHECKING:
@@ -227,6 +228,7 @@ def terms_of(options: JobOptions) -> bytes:
 class Message:
     """A message for a batch. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
 
+    @validating
     def __init__(self, topic: str, data: Any = None, **options: Unpack[Options]) -> None:
         refuse_others(options, Options.__optional_keys__, "a message")
         kind, self.body = encoded(data, f"the data for {topic}")
@@ -267,6 +269,7 @@ class Message:
         return b"ENQUEUE %b%b%b\n%b\n" % (words, b" --sole" if is_sole else self.terms, keeping, self.body)
 
 
+@validating
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
     """Its headers are the same on each log format, so that a repeat after the switch is a duplicate."""
     refuse_others(options, JobOptions.__optional_keys__, "a job")

@@ -24,6 +24,7 @@ from .step_requests import Find, Report, StepRequest, Write, WriteProgress
 
 if TYPE_CHECKING:
     from .job import Job
+    from .steps import Step
 
 _PROGRESS_SECONDS = 1
 _HELD_UP_SECONDS = 5
@@ -54,6 +55,10 @@ class Passage:
         self.failure: BaseException | None = None
         #: The kind of error of each step whose function has run and will run again.
         self.failed: dict[str, str] = {}
+        #: The steps whose messages or values were refused. They decide the attempt, however the handler wraps that.
+        self.refused: dict[str, Step] = {}
+        #: For a step or a join, the topic of a message that was added to the finish while its code ran.
+        self.strays: dict[object, str] = {}
         self._names: dict[str, object] = {}
         self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
         self._reported: Report | None = None
@@ -111,14 +116,26 @@ class Passage:
             text = "%s sleeps (%s), but its code has swallowed wiber.Sleeping and gone on; let that exception pass"
             logging.getLogger("wiber").error(text, self.job._title, self.exit, exc_info=error)
 
-    def warn_of_caught(self, sleeps_in: str) -> None:
+    def warn_of_caught(self, sleeps_in: str | None) -> None:
+        pause = f"the sleep in {sleeps_in!r}" if sleeps_in else "the deferral"
         while self.failed:
             name, kind = self.failed.popitem()
             text = (
-                "%s has caught the %s of its step %r, which will run again after the sleep in %r; "
+                "%s has caught the %s of its step %r, which will run again after %s; "
                 "catch the error inside the step's function, and return the outcome"
             )
-            logging.getLogger("wiber").warning(text, self.job._title, kind, name, sleeps_in)
+            logging.getLogger("wiber").warning(text, self.job._title, kind, name, pause)
+
+    def warn_of_strays(self) -> None:
+        """Follows a run without a finish. Later runs skip the steps and joins that have kept their names."""
+        strays, self.strays = self.strays.copy(), {}
+        if lost := {name: topic for name, topic in strays.items() if name in self._names}:
+            text = (
+                "%s drops a message to %s, which was added during %s, but outside of any step's context; "
+                "if that function or iterable has added it, it is lost, so enqueue it in the context of a step"
+            )
+            topics, names = ", ".join(sorted({*lost.values()})), ", ".join(map(repr, lost))
+            logging.getLogger("wiber").warning(text, self.job._title, topics, names)
 
     async def ask(self, request: StepRequest) -> Any:
         if self.exit:

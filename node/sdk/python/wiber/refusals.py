@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Sequence
 
 from .cluster import log
 from .errors import Denied, OutcomeUnknown, Refused, Unavailable, WiberError
-from .message import Message
+from .message import Message, Record
 
+FULL_DISK = "disk is full"
 _TAKEN = ("id_conflict", "already_stored", "step_refused another message has the id")
 _NO_ROOM = ("topic_full", "too_many", "needs_", "no_group", "step_refused the open and dead jobs of the cluster")
 
@@ -20,13 +22,19 @@ def is_id_taken(error: WiberError) -> bool:
 def lacks_room(error: WiberError) -> bool:
     """Returns whether the next job would fare no better, so that the worker waits."""
     if isinstance(error, Unavailable):
-        return "disk is full" in str(error)
+        return FULL_DISK in str(error)
     return isinstance(error, Denied) or str(error).startswith(_NO_ROOM)
 
 
 def is_hopeless(error: WiberError) -> bool:
     """These requests are safe to repeat, so their outcome is unknown only if an id has expired."""
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
+
+
+def repeats_id(parent: Record, children: Sequence[Message]) -> bool:
+    """Returns whether a child has the id of another one, or of its parent. Each run must list the same children."""
+    ids = [(parent.topic, parent.id), *((child.topic, child.id) for child in children if child.id)]
+    return len(set(ids)) < len(ids)
 
 
 def leave_out(title: str, messages: list[Message], error: WiberError) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -14,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 from . import step_values, threads
 from .batch import Batch
 from .children import Children
-from .errors import Seconds
+from .errors import Defer, Seconds
+from .finality import is_refusal, validating
 from .message import MAX_BATCH, Message, ms
 from .passage import CURRENT, Passage
 from .step_requests import Find, Kind, ReadChildren, Write
@@ -41,6 +43,13 @@ def enclosing(job: Job) -> Step | None:
     return None
 
 
+def note_stray(passage: Passage, message: Message) -> None:
+    """Notes a message of the finish that may come from the function of a step, or from the iterable of a join."""
+    steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
+    for name in *steps, *passage.listing.copy():
+        passage.strays[name] = message.topic
+
+
 class Step:
     def __init__(self, passage: Passage, name: str, function: Callable[[], Any], returns: Any) -> None:
         self.job, self._passage, self._name, self._function = passage.job, passage, name, function
@@ -52,6 +61,7 @@ class Step:
         #: Whether its function runs.
         self.is_open = False
         self._began = 0.0
+        self._outer = outer if (outer := STEP.get(None)) in passage.running else None
         self._storing: Future[Any] | None = None
 
     def add(self, *messages: Message) -> None:
@@ -66,6 +76,16 @@ class Step:
 
     def _may_be_stored(self) -> bool:
         return bool(self._storing and not (self._storing.done() and self._storing.exception()))
+
+    def is_skipped(self) -> bool:
+        """Returns whether later runs skip its function."""
+        return self._may_be_stored() or bool(self._outer and self._outer.is_skipped())
+
+    def _warn_of_dropped(self) -> None:
+        """A callback that other jobs share can have added their messages to this step."""
+        if topics := ", ".join(sorted({message.topic for message in self._batch.messages})):
+            text = "%s drops the messages to %s that were added in the context of %s, which has failed"
+            logging.getLogger("wiber").warning(text, self.job._title, topics, self.title)
 
     def run(self) -> Any:
         with self._begun():
@@ -85,23 +105,30 @@ class Step:
                     value = self._function()
                     value = await value if inspect.isawaitable(value) else value
                 # The function has run, so a cancellation must not lose its value.
-                stored = await asyncio.shield(asyncio.wrap_future(self._store(value)))
+                storing = asyncio.wrap_future(self._store(value))
+                storing.add_done_callback(lambda _: storing.cancelled() or storing.exception())
+                stored = await asyncio.shield(storing)
             return step_values.load(self.title, self._codec, stored)
 
     @contextmanager
     def _begun(self) -> Iterator[None]:
-        passage, is_nested = self._passage, STEP.get(None) in self._passage.running
+        passage, is_nested = self._passage, self._outer is not None
         with passage.claim(self._name, is_nested):
             passage.running.add(self)
             passage.failed.pop(self._name, None)
+            passage.refused.pop(self._name, None)
             try:
                 yield
             except BaseException as error:
                 if not is_nested and isinstance(error, Exception):
                     passage.failure = error
                 # A step that is cancelled during its commit is still stored.
-                if not is_nested and self._began and not self._may_be_stored():
-                    passage.failed[self._name] = type(error).__name__
+                if self._began and not self._may_be_stored():
+                    self._warn_of_dropped()
+                    if not (is_nested or isinstance(error, Defer)):
+                        passage.failed[self._name] = type(error).__name__
+                    if is_refusal(error):
+                        passage.refused[self._name] = self
                 raise
             finally:
                 if self._storing:
@@ -121,6 +148,7 @@ class Step:
             STEP.reset(own)
             CURRENT.reset(current)
 
+    @validating
     def _store(self, value: Any) -> Future[Any]:
         """Gives the stored document. If another worker has stored the step meanwhile, that one's value counts."""
         sent = step_values.dump(self.title, self._codec, value)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, 
 from .children import RESULT_LOADERS
 from .cluster import log
 from .errors import InvalidData, ResultMissing, Seconds, seconds
+from .finality import validating
 from .handle import JobHandle
 from .job import Job
 from .message import JobOptions, label, refuse_others, terms_of, word
@@ -160,6 +161,7 @@ class Task(TaskCall[P, T]):
         except TypeError as error:
             raise TypeError(f"the task {self.name}: {error}") from None
 
+    @validating
     def _data(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         dump = self._codecs[0].dump
         try:

@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from contextvars import ContextVar
 from typing import Any, ParamSpec, TypeVar
 
 from . import green
@@ -23,6 +24,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 HANDLERS = "wiber handlers"
 _POOL_EXIT_SECONDS = 1
+#: The unfinished calls of `asyncio.to_thread` that the handler of this context has made on the library's loop.
+POOLED: ContextVar[set[Future[Any]]] = ContextVar("wiber.pooled")
 #: Monotonic seconds that go on under freezegun, which replaces `time.monotonic` in every module.
 now: Callable[[], float] = (
     functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
@@ -82,6 +85,23 @@ def this_process() -> _Process:
     return process
 
 
+def _loop_for_handlers() -> asyncio.AbstractEventLoop:
+    new = asyncio.new_event_loop()
+    # The import makes a lock, so it must follow gevent's patch. It fails once the exit has begun, as `to_thread` does.
+    with contextlib.suppress(RuntimeError):
+        from concurrent.futures import ThreadPoolExecutor
+
+        class Pool(ThreadPoolExecutor):
+            def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+                future, pooled = super().submit(work, *args, **kwargs), POOLED.get(set())
+                pooled.add(future)
+                future.add_done_callback(pooled.discard)
+                return future
+
+        new.set_default_executor(Pool(thread_name_prefix="asyncio"))
+    return new
+
+
 def loop(name: str = "wiber") -> asyncio.AbstractEventLoop:
     """Returns the event loop of this name, and starts its thread if needed.
 
@@ -89,7 +109,7 @@ def loop(name: str = "wiber") -> asyncio.AbstractEventLoop:
     """
     own = this_process()
     if name not in own.loops:
-        new = asyncio.new_event_loop() if name == HANDLERS else _Loop()
+        new = _loop_for_handlers() if name == HANDLERS else _Loop()
         if own.loops.setdefault(name, new) is not new:
             new.close()
         elif green.is_patched():

@@ -61,6 +61,8 @@ export interface Asking {
   stores?: boolean;
   /** The commands change nothing, although their verb can. */
   reads?: boolean;
+  /** A node's failure with this text throws `Unavailable` at once. */
+  failsAt?: string;
   /** Returns what a cluster before log format 5 gets instead. Without such a form, the request fails there. */
   older?: () => Request | undefined;
   /** No other cluster gets the commands. */
@@ -170,6 +172,7 @@ export class Cluster {
             if (isSent && !isRead()) this.noteFailure(link, error);
             this.avoid(link.address);
             link.isRetired = true;
+            if (asking.failsAt && error.message.includes(asking.failsAt)) throw new Unavailable(error.message);
           }
           await this.#pause(attempts, error, asking.until);
         }

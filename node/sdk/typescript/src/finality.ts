@@ -9,6 +9,29 @@ import { log } from "./log.js";
 const MAX_CAUSES = 1_000;
 /** For the error of a child, the value is the name of its join. */
 const marked = shared("final errors", new WeakMap<object, string | undefined>());
+const invalid = shared("invalid messages", new WeakSet<object>());
+
+/** Marks an error from making a message, or from encoding a step's value. It keeps its class. */
+export function asInvalid(error: unknown): unknown {
+  if (types.isNativeError(error)) invalid.add(error);
+  return error;
+}
+
+/** Marks what `make` throws with `asInvalid`. */
+export function validating<T>(make: () => T): T {
+  try {
+    return make();
+  } catch (error) {
+    throw asInvalid(error);
+  }
+}
+
+/** Returns whether a step has failed because the library or the cluster refuses its value or a message. */
+export function isRefusal(error: unknown): boolean {
+  return [...causesOf(error)].some(
+    (of) => invalid.has(of) || of instanceof TooLarge || (marked.has(of) && !marked.get(of)),
+  );
+}
 
 /** If the handler lets this error pass, its job is dead at once. */
 export function final<T extends Error>(error: T, join?: string): T {

@@ -1,6 +1,7 @@
 /** A job as its handler sees it. */
 
 import type { Children, ChildSource } from "./children.js";
+import { validating } from "./finality.js";
 import type { JsonResult } from "./json.js";
 import { printable } from "./log.js";
 import { type Fields, JOB_NAME, type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
@@ -76,7 +77,8 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   /** Adds a further job in the same way. Outside a step, it can have the same unique name as this one. */
   enqueue<Next>(queue: Queue<Next> | string, data: Next, options?: JobOptions): void;
   enqueue(to: Message | Queue | string, data?: unknown, options?: JobOptions): void {
-    if (!(to instanceof Message)) this.#run.add((typeof to === "string" ? new Queue(to) : to).message(data, options));
+    if (!(to instanceof Message))
+      this.#run.add((typeof to === "string" ? validating(() => new Queue(to)) : to).message(data, options));
     else if (data === undefined && options === undefined) this.#run.add(to);
     else throw new TypeError("a message takes no further data or options; give them to the call that makes it");
   }

@@ -127,7 +127,12 @@ export class Lease implements Run {
     // Before log format 5, the result is one of the messages.
     const maxCount = MAX_BATCH - Number(this.shift.cluster.isOlder && RESULT_TTL in this.#job.headers);
     this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
-    if (this.#running) return void (this.#steps?.batch ?? this.#batch).add([{ message, id: message.id }]);
+    if (this.#running) {
+      const batch = this.#steps?.batch ?? this.#batch;
+      batch.add([{ message, id: message.id }]);
+      if (batch === this.#batch) this.#steps?.noteStray(message);
+      return;
+    }
     const text = `${this.title} has ended, so its message to ${message.topic} is not stored; add it before the handler returns, or use the enqueue of a queue or a task`;
     if (this.#route.isTask) throw new WiberError(text);
     log.warn(text);
@@ -204,6 +209,7 @@ export class Lease implements Run {
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
       if (store?.over || this.#isStuck) failure = { error: store?.over ?? this.stopReason };
       else failure = "value" in ended ? await this.#finish(ended.value) : ended;
+      if (failure?.error instanceof Defer) this.#steps?.warnOfCaught("the deferral");
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
         failure = { error: this.#verdictOn(this.stopReason) };
@@ -213,6 +219,7 @@ export class Lease implements Run {
       if (!endsDelivery(error, this.delivery.topic))
         log.warn(`${this.title} may run again, because its answer may not be stored: ${error}`);
     } finally {
+      if (failure || this.#steps?.store.isAnswered) this.#steps?.warnOfStrays();
       this.#end();
     }
     return failure;
@@ -366,7 +373,13 @@ export class Lease implements Run {
 
   async #giveBack(error: unknown): Promise<void> {
     const { attempt, topic } = this.#job;
-    const { isFinal, join } = finalityOf(error);
+    const { isFinal: isFinalError, join } = finalityOf(error);
+    const refused = !(isFinalError || error instanceof Retry || error instanceof Defer) && this.#steps?.refused;
+    if (refused)
+      log.warn(
+        `${this.title} gets no further attempt, which would repeat the step ${refused}, whose message or value was refused`,
+      );
+    const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
     // The job is still held, so if the process dies in a hook, the job is reported again.
     if (isDead) await reportDeath(this.shift, this.#job, error);

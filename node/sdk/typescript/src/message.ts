@@ -3,6 +3,7 @@
 import { inspect, types } from "./builtins.js";
 import { shareClasses } from "./copies.js";
 import { milliseconds, Refused } from "./errors.js";
+import { asInvalid } from "./finality.js";
 import { changeIn } from "./json.js";
 import { escaped, headerOptions, label, option, refuseOthers, unix, word } from "./line.js";
 import { log } from "./log.js";
@@ -183,24 +184,28 @@ export class Message<Result = unknown> {
   #headerOptions: string;
 
   constructor(topic: string, data?: unknown, options: MessageOptions = {}) {
-    const { key, id, delayMs, at, ttlMs, headers, expect, expectKey, endsKey, ...others } = options;
-    refuseOthers(others, "a message");
-    const [type, body] = encodedFor(topic, "data", data);
-    this.topic = word(topic, "a topic");
-    this.id = id === undefined ? undefined : word(id, "an id");
-    this.headers = Object.assign(headersOf(type, data), traceHeaders(), headers);
-    this.given = { data: data instanceof JsonText ? data.value : data, options };
-    this.ready = data instanceof JsonText ? data.checking : undefined;
-    this.#headerOptions = headerOptions(this.headers);
-    this.#body = body;
-    this.#options =
-      option("key", escaped(key, "a key")) +
-      (endsKey ? " --end-key" : "") +
-      option("delay", milliseconds(delayMs) || undefined) +
-      option("at", unix(at)) +
-      option("ttl", milliseconds(ttlMs)) +
-      option("expect", expect === undefined ? undefined : word(expect, "an offset")) +
-      option("expect-key", expectKey === undefined ? undefined : word(expectKey, "an offset"));
+    try {
+      const { key, id, delayMs, at, ttlMs, headers, expect, expectKey, endsKey, ...others } = options;
+      refuseOthers(others, "a message");
+      const [type, body] = encodedFor(topic, "data", data);
+      this.topic = word(topic, "a topic");
+      this.id = id === undefined ? undefined : word(id, "an id");
+      this.headers = Object.assign(headersOf(type, data), traceHeaders(), headers);
+      this.given = { data: data instanceof JsonText ? data.value : data, options };
+      this.ready = data instanceof JsonText ? data.checking : undefined;
+      this.#headerOptions = headerOptions(this.headers);
+      this.#body = body;
+      this.#options =
+        option("key", escaped(key, "a key")) +
+        (endsKey ? " --end-key" : "") +
+        option("delay", milliseconds(delayMs) || undefined) +
+        option("at", unix(at)) +
+        option("ttl", milliseconds(ttlMs)) +
+        option("expect", expect === undefined ? undefined : word(expect, "an offset")) +
+        option("expect-key", expectKey === undefined ? undefined : word(expectKey, "an offset"));
+    } catch (error) {
+      throw asInvalid(error);
+    }
   }
 
   /** @internal Its headers are the same on each log format, so that a repeat after the switch is a duplicate. */

@@ -4,6 +4,7 @@ import { type Client, defaultClient } from "./client.js";
 import { NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
+import { validating } from "./finality.js";
 import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import type { ArrivesUnchanged, Json } from "./json.js";
@@ -178,7 +179,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** @internal Returns a job that no middleware has seen. */
   draft(data: unknown, options: JobOptions): Message {
-    return Message.job(this.name, this.declaration, this.#keepResultMs, data, options);
+    return validating(() => Message.job(this.name, this.declaration, this.#keepResultMs, data, options));
   }
 
   /** Returns a job for `enqueueMany`, `job.enqueue`, `job.join` or `Client.batch`. */

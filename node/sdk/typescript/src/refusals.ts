@@ -4,6 +4,7 @@ import type { Part } from "./batch.js";
 import { Denied, OutcomeUnknown, Refused, Unavailable } from "./errors.js";
 import { log } from "./log.js";
 
+export const FULL_DISK = "disk is full";
 const TAKEN = /^(id_conflict|already_stored|step_refused another message has the id)/;
 const NO_ROOM = /^(topic_full|too_many|needs_|no_group|step_refused the open and dead jobs of the cluster)/;
 
@@ -14,12 +15,18 @@ export function isIdTaken(error: unknown): boolean {
 /** Returns whether the next job would fare no better, so that the worker waits. */
 export function lacksRoom(error: unknown): boolean {
   if (error instanceof Refused) return NO_ROOM.test(error.message) || error instanceof Denied;
-  return error instanceof Unavailable && error.message.includes("disk is full");
+  return error instanceof Unavailable && error.message.includes(FULL_DISK);
 }
 
 /** These requests are safe to repeat, so their outcome is unknown only if an id has expired. */
 export function isHopeless(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
+}
+
+/** Returns whether a child has the id of another one, or of its parent. Each run must list the same children. */
+export function repeatsId(parent: { topic: string; id: string }, children: Part[]): boolean {
+  const named = [parent, ...children.map(({ message }) => message)].filter(({ id }) => id);
+  return new Set(named.map(({ topic, id }) => `${topic} ${id}`)).size < named.length;
 }
 
 /** Removes the message whose id is taken, and logs that. Returns whether the error names such a message. */

@@ -26,6 +26,11 @@ export class Scope {
     readonly batch?: Batch,
   ) {}
 
+  /** Whether later runs skip its code. */
+  get isSkipped(): boolean {
+    return this.state === "stored" || Boolean(this.outer?.isSkipped);
+  }
+
   async run<T>(work: () => T): Promise<Awaited<T>> {
     try {
       // The `then` of a returned promise must run in this scope, too.

@@ -27,7 +27,7 @@ import { log } from "./log.js";
 import { type Encoded, framed, joined } from "./message.js";
 import { Reporter } from "./progress.js";
 import { allSteps, type JobProgress, type ListedStep, type StepFields } from "./records.js";
-import { endsDelivery, isIdTaken, lacksRoom, leaveOut } from "./refusals.js";
+import { endsDelivery, FULL_DISK, isIdTaken, lacksRoom, leaveOut, repeatsId } from "./refusals.js";
 import { keyOf, type Piece, type StepStore } from "./steps.js";
 import { sleep } from "./time.js";
 
@@ -180,6 +180,8 @@ export class Stepping implements StepStore {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
+        if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
+          throw final(error as Refused);
         if (codeOf(error) !== "receipt_expired" || body !== undefined) throw error;
         // This wait or join may have ended the delivery itself, and its first answer was lost.
         const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
@@ -190,13 +192,14 @@ export class Stepping implements StepStore {
     }, body !== undefined);
   }
 
-  async #send(options: string, parts: Part[] = [], body: Encoded[1] = ""): Promise<string> {
+  async #send(options: string, parts: Part[] = [], value?: Encoded[1]): Promise<string> {
+    const [body, failsAt] = value === undefined ? [""] : [value, FULL_DISK];
     const { topic, receipt } = this.lease.delivery;
     const words = `STEP ${topic} ${Buffer.byteLength(body)} --receipt ${receipt}${options}`;
     const messages = parts.map(({ message, id }) => message.encode(id));
     const commands = joined(framed(words + option("with", parts.length || undefined), body), messages);
     const needs = [...new Set(parts.map(({ message }) => message.declaration))];
-    const asking = { needs, stores: parts.length > 0, until: this.shift.givingUp, older: NO_OLDER_FORM };
+    const asking = { needs, stores: parts.length > 0, until: this.shift.givingUp, older: NO_OLDER_FORM, failsAt };
     return (await this.shift.cluster.ask(commands, asking)).document();
   }
 

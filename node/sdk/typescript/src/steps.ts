@@ -9,7 +9,8 @@ import { Batch, type Part } from "./batch.js";
 import { performance } from "./builtins.js";
 import { Children, type ChildSource, piecesOf, type ReadChildren } from "./children.js";
 import type { Cluster } from "./cluster.js";
-import { InvalidData, milliseconds, Refused, WiberError } from "./errors.js";
+import { Defer, InvalidData, milliseconds, Refused, WiberError } from "./errors.js";
+import { asInvalid, isRefusal } from "./finality.js";
 import { refuseOthers, stepName } from "./line.js";
 import { log } from "./log.js";
 import { allReady, type Encoded, encodedWhole, type Message } from "./message.js";
@@ -18,6 +19,7 @@ import { checkSchema, type Schema, validate } from "./schema.js";
 import { runningScope, Scope, stepFor } from "./scope.js";
 import { after, Latch, sleep, Watched } from "./time.js";
 
+const BIND = "wrap callbacks in AsyncResource.bind";
 const HELD_UP_MS = 5_000;
 const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
@@ -71,6 +73,12 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #failing = new Set<string>();
   /** The steps whose functions have run and will run again. */
   readonly #failed = new Set<string>();
+  /** The steps whose messages or values were refused. */
+  readonly #refused = new Map<string, Scope>();
+  /** The steps and joins whose code runs. */
+  readonly #open = new Set<Scope>();
+  /** For a step or a join, the topic of a message that was added to the finish while its code ran. */
+  readonly #strays = new Map<Scope, string>();
   /** The calls after the run was over. */
   lateCalls = 0;
 
@@ -79,6 +87,50 @@ export class Steps<Store extends StepStore = StepStore> {
   /** The messages of the step in which the caller runs. */
   get batch(): Batch | undefined {
     return stepFor(this.store)?.batch;
+  }
+
+  /** A refused step that another attempt would repeat. It decides the attempt, however the handler wraps its error. */
+  get refused(): string | undefined {
+    return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
+  }
+
+  /** Notes a message of the finish. A step's callback that has lost its context looks like code beside that step. */
+  noteStray({ topic }: Message): void {
+    for (const scope of this.#open) this.#strays.set(scope, topic);
+  }
+
+  /** Follows a run without a finish. */
+  warnOfStrays(): void {
+    const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
+    if (lost.length === 0) return;
+    const [topics, names] = [listed(lost.map(([, topic]) => topic)), listed(lost.map(([{ name }]) => name))];
+    log.warn(
+      `${this.store.title} drops a message to ${topics}, which was added during ${names}, but outside of any step's context; ` +
+        `if that function or iterable has added it, it is lost, so enqueue it in a step, and ${BIND}`,
+    );
+  }
+
+  /** A callback that other jobs share can have added their messages to this step. */
+  #warnOfDropped(name: string, { messages }: Batch): void {
+    if (messages.length === 0) return;
+    log.warn(
+      `${this.store.title} drops the messages to ${listed(messages.map(({ topic }) => topic))} that were added in the context of ` +
+        `the step ${name}, which has failed; if they are not its own, they are lost, so ${BIND}`,
+    );
+  }
+
+  warnOfCaught(pause: string): void {
+    for (const step of this.#failed)
+      log.warn(
+        `${this.store.title} has caught the error of its step ${step}, which will run again after ${pause}; ` +
+          "catch the error inside the step's function, and return the outcome",
+      );
+    this.#failed.clear();
+  }
+
+  #runIn<T>(scope: Scope, work: () => T): Promise<Awaited<T>> {
+    this.#open.add(scope);
+    return scope.run(work).finally(() => this.#open.delete(scope));
   }
 
   step(given: string, work: () => unknown, { schema, ...others }: { schema?: Schema }): Promise<unknown> {
@@ -94,7 +146,7 @@ export class Steps<Store extends StepStore = StepStore> {
       return this.#work(async () => {
         try {
           const beganMs = performance.now();
-          const value = encodedValue(name, await scope.run(work));
+          const value = encodedValue(name, await this.#runIn(scope, work));
           const [ranMs, own] = [Math.round(performance.now() - beganMs), fieldsOf(value)];
           batch.addValue(Buffer.byteLength(value[1]));
           const [result] = await Promise.all([read(own), allReady(batch.messages)]);
@@ -106,7 +158,9 @@ export class Steps<Store extends StepStore = StepStore> {
         } catch (error) {
           for (const inner of scope.names) this.#names.delete(inner);
           all.delete(keyOf("step", name));
-          if (!scope.outer) this.#failed.add(name);
+          if (!(scope.outer || error instanceof Defer)) this.#failed.add(name);
+          if (isRefusal(error)) this.#refused.set(name, scope);
+          this.#warnOfDropped(name, batch);
           throw error;
         }
       });
@@ -131,8 +185,10 @@ export class Steps<Store extends StepStore = StepStore> {
     const call = this.#call("join", given, async (name, stored) => {
       refuseOthers(others, "a join");
       if (!stored) {
-        const last = await this.#work(() => new Scope(this.store, name).run(() => this.#list(name, source, !wait)));
+        const scope = new Scope(this.store, name);
+        const last = await this.#work(() => this.#runIn(scope, () => this.#list(name, source, !wait)));
         if (last) await this.#maySleep(name, () => this.store.list(name, last));
+        scope.state = "stored";
       }
       const read = this.store.children(name);
       const counts = stored?.children ?? (await read({ limit: 1 }))?.counts;
@@ -213,6 +269,7 @@ export class Steps<Store extends StepStore = StepStore> {
       this.#failures.delete(given);
       this.#failing.delete(name);
       this.#failed.delete(name);
+      this.#refused.delete(name);
       try {
         const [all, key] = [await this.store.load(), keyOf(kind, name)];
         if (!all.has(key) && all.size >= MAX_STEPS)
@@ -262,18 +319,17 @@ export class Steps<Store extends StepStore = StepStore> {
       this.#failing.clear();
     } while (this.#working.size > 0 || this.#deciding);
     this.#check();
-    for (const step of this.#failed)
-      log.warn(
-        `${this.store.title} has caught the error of its step ${step}, which will run again after the sleep in ${name}; ` +
-          "catch the error inside the step's function, and return the outcome",
-      );
-    this.#failed.clear();
+    this.warnOfCaught(`the sleep in ${name}`);
     const deciding = request().finally(() => {
       this.#deciding = undefined;
     });
     this.#deciding = Promise.allSettled([deciding]);
     return deciding;
   }
+}
+
+function listed(names: string[]): string {
+  return [...new Set(names)].join(", ");
 }
 
 function checked(schema: Schema | undefined, owner: string, value: unknown): unknown {
@@ -285,6 +341,8 @@ function encodedValue(name: string, value: unknown): Encoded {
   try {
     return encodedWhole("value", value);
   } catch (cause) {
-    throw new InvalidData(`the step ${name} has run, but its value cannot be stored: ${cause}; return plain data`);
+    throw asInvalid(
+      new InvalidData(`the step ${name} has run, but its value cannot be stored: ${cause}; return plain data`),
+    );
   }
 }

@@ -1,6 +1,7 @@
 /** Tasks: named functions of a queue, whose data and results have types. */
 
 import { InvalidData, milliseconds } from "./errors.js";
+import { validating } from "./finality.js";
 import type { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import { changeIn, type JsonResult } from "./json.js";
@@ -130,7 +131,8 @@ export function newTask(
     onDead: checkHook(onDead),
     schedule: cron ? schedule : undefined,
   };
-  const message = (data: unknown, given?: JobOptions) => queue.message(jsonOf(name, schema, data), optionsOf(given));
+  const textOf = (data: unknown) => validating(() => jsonOf(name, schema, data));
+  const message = (data: unknown, given?: JobOptions) => queue.message(textOf(data), optionsOf(given));
   // A schema's output need not be JSON, so a job that is made for such a call has no data.
   const call = (data: unknown, job?: Job) =>
     handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
@@ -139,10 +141,10 @@ export function newTask(
     route,
     message,
     job: (id: string | number) => queue.job(id),
-    enqueue: async (data: unknown, given?: JobOptions) => queue.enqueue(jsonOf(name, schema, data), optionsOf(given)),
+    enqueue: async (data: unknown, given?: JobOptions) => queue.enqueue(textOf(data), optionsOf(given)),
     async enqueueMany(all: Iterable<unknown>, given?: JobOptions) {
       if (typeof all === "string") throw new TypeError("enqueueMany takes a list of jobs");
-      const texts = [...all].map((data) => jsonOf(name, schema, data));
+      const texts = [...all].map((data) => textOf(data));
       return queue.enqueueMany(texts, optionsOf(given));
     },
   });

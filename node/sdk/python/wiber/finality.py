@@ -1,0 +1,50 @@
+"""Finds the errors after which another attempt would be in vain, or would repeat the function of a step."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator
+from typing import ParamSpec, TypeVar
+
+from .errors import InvalidData, WiberError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+_INVALID = "_wiber_invalid"
+
+
+def validating(make: Callable[P, T]) -> Callable[P, T]:
+    """Marks the errors of a function that makes a message or encodes a step's value. They keep their classes."""
+
+    @functools.wraps(make)
+    def marking(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            return make(*args, **kwargs)
+        except (TypeError, ValueError, InvalidData) as error:
+            vars(error)[_INVALID] = True
+            raise
+
+    return marking
+
+
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    pending, seen = list[BaseException | None]([error]), set[int]()
+    while pending:
+        if (cause := pending.pop()) is None or id(cause) in seen:
+            continue
+        seen.add(id(cause))
+        pending.append(cause.__cause__)
+        if type(cause).__name__ in ("ExceptionGroup", "BaseExceptionGroup"):
+            pending += getattr(cause, "exceptions", ())
+        yield cause
+
+
+def own_causes(error: BaseException) -> Iterator[WiberError]:
+    """Gives the library's errors among this one, its causes, and the members of its groups."""
+    return (cause for cause in _causes(error) if isinstance(cause, WiberError))
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Returns whether a step has failed because the library or the cluster refuses its value or a message."""
+    is_invalid = any(_INVALID in vars(cause) for cause in _causes(error))
+    return is_invalid or any(cause._is_final and not cause._join for cause in own_causes(error))
