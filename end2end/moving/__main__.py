@@ -74,6 +74,7 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, fresh.a_writer_finds_changed_bytes_and_a_cut_end),
         pool.submit(passes, fresh.a_restored_cluster_misses_its_backup_and_its_nodes),
         pool.submit(passes, fresh.the_old_writer_stays_after_a_restore),
+        pool.submit(passes, fresh.removed_nodes_do_not_hide_a_new_cluster_from_the_writer),
         pool.submit(passes, queues.a_queue_comes_back_from_a_bucket),
         pool.submit(passes, buckets.every_request_is_retried_at_a_virtual_host),
         pool.submit(passes, buckets.a_locked_file_holds_up_nothing),

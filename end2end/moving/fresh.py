@@ -8,7 +8,7 @@ from pathlib import Path
 
 from backups import follow, pieces, restored
 from s3 import DENIED, PLACE, S3
-from servers import Cluster, Lab, Process, until
+from servers import HOST, Cluster, Lab, Process, until
 
 MISSING_MS = 100 * 365 * 86_400_000
 
@@ -169,6 +169,19 @@ def the_old_writer_stays_after_a_restore(lab: Lab, _: float) -> None:
     old = place.rename(lab.folder / "old")
     await_restorable(cluster, place)
     assert [record["text"] for record in restored(lab, old)[0]] == ["old"]
+
+
+def removed_nodes_do_not_hide_a_new_cluster_from_the_writer(lab: Lab, _: float) -> None:
+    cluster, place = Cluster(lab, 2).start(), lab.folder / "backup"
+    follower = follow(cluster, place)
+    assert "no majority" not in cluster.ok("members", "remove", "n0")
+    until("the removal", lambda: cluster.status(0).get("out_of_service") is not None)
+    cluster.nodes.pop().kill()
+    port = cluster.ports[1]
+    cluster.config.write_text(f"nodes: [{{id: n1, host: {HOST}, port: {port}, nats: {port + 1}}}]")
+    own = ["--id", "n1", "--config", cluster.config, "--data-root", cluster.root]
+    lab.start("forced", lab.programs / "wiber-node", *own, "--force-new-cluster")
+    until("the advice", lambda: "another place" in follower.log.read_text())
 
 
 def an_unreadable_base_is_not_fresh_and_is_replaced(lab: Lab, _: float) -> None:

@@ -58,6 +58,7 @@ def a_bucket_is_reached_through_a_proxy(lab: Lab, has_tls: float) -> None:
     for url, hint in ("", "--proxy"), (f"ada:secret@{proxy.address}", "407"), (f"ftp://a:secret@{closed}", "must look"):
         code, said = lab.run("backup", "--list", PLACE, "--proxy", url)
         assert code and hint in said and "secret" not in said, said
+        assert hint != "407" or tls or f"the proxy {proxy.address}" in said, said
     lab.variables["WIBER_S3_PROXY"] = f"http://ada:se%40cret@{proxy.address}"
     cluster.ok("pub", "journal", "one")
     follow(cluster, PLACE)

@@ -9,8 +9,8 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     cluster, file = Cluster(lab, 3), lab.folder / "file"
     volumes = [lab.folder / f"volume{at}" for at in range(3)]
 
-    def start(at: int) -> Process:
-        own = ["--id", f"n{at}", "--config", cluster.config, "--data-root", volumes[at]]
+    def start(at: int, *options: str) -> Process:
+        own = ["--id", f"n{at}", "--config", cluster.config, "--data-root", volumes[at], *options]
         cluster.nodes.append(lab.start(f"n{at}", lab.programs / "wiber-node", *own))
         return cluster.nodes[-1]
 
@@ -34,18 +34,41 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     assert '"unread":1' in before, before
     cluster.ok("backup", file)
 
+    wipe(2)
+    for at in 1, 2:
+        code, said = cluster.run("restore", file, "--replace", "--data-root", volumes[at] / f"n{at}")
+        assert code and "the data folder of" in said and not volumes[2].exists(), said
+    cluster.ok("restore", file, "--id", "n2", "--data-root", volumes[2] / "n2")
+    log = start(2).log
+    assert cluster.nodes[-1].running.wait(60) == 2 and "too deep" in log.read_text()
+
+    # Only the operator can choose between the backup and the old data of n0.
+    wipe(2)
+    cluster.ok("restore", file, "--data-root", volumes[2])
+    start(0)
+    start(2)
+    until("the way out", lambda: "--replace --id n2" in log.read_text().partition("runs with other data")[2])
+
     wipe(0, 2)
     assert str(volumes[1] / "n1") + "," in cluster.ok("restore", file, "--replace", "--data-root", volumes[1])
     assert conversations(0, 2, 1) == before
 
     wipe(0, 1, 2)
     cluster.ok("restore", file, "--data-root", volumes[2])
-    log = start(2).log
-    until("the wait", lambda: "waiting for n0 to start" in log.read_text())
+    assert start(2, "--rebuild", "--prepare").running.wait(60) == 0
+    start(2, "--rebuild")
     assert conversations(1, 0) == before
 
-    # The image has a cluster.yaml of its own, with other names.
+    # Two nodes share a volume. In the second round, n0 has a restored backup of its own.
     wipe(0, 1, 2)
+    volumes[1] = volumes[2]
+    for restored in volumes[1:2], volumes[:2]:
+        for volume in restored:
+            cluster.ok("restore", file, "--data-root", volume)
+        assert conversations(1, 2, 0) == before and not (volumes[1] / "n0").exists()
+        wipe(0, 1)
+
+    # The image has a cluster.yaml of its own, with other names.
     (other := lab.folder / "other.yaml").write_text(cluster.config.read_text().replace('"n0"', '"other"'))
     lab.ok("restore", file, "--config", other, "--data-root", volumes[2])
     assert start(2).running.wait(60) == 2 and "--id n2" in log.read_text()

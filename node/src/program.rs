@@ -169,7 +169,8 @@ fn prepare(
         tracing::warn!(target: "node", "renamed the old data folder to {}; rejoining as a new member", aside.display());
     }
     if args.force_new_cluster {
-        identity = new_cluster::force(identity, &spec, &config, &folder, args.give_up_entry, &mut rng)?;
+        let entry = args.give_up_entry;
+        identity = new_cluster::force(identity, &spec, &config, &folder, entry, args.prepare, &mut rng)?;
     } else {
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
     }
@@ -235,11 +236,12 @@ fn open_folder(
             target.display()
         );
     }
-    let aside = if args.rebuild {
+    // `--prepare` must not wait for other nodes. The start that follows it does.
+    let is_restored = !args.prepare && unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
+    let aside = if args.rebuild && !is_restored {
         rebuild::check(&args.data_root, spec, config)?;
         data_dir::set_aside(&args.data_root, &args.id, now_us)?
     } else {
-        unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
         None
     };
     let folder = DataDir::open(

@@ -14,7 +14,10 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_folder::restore::{self, Backup, Existing};
+use wiber_folder::{
+    data_dir::IDENTITY_FILE,
+    restore::{self, Backup, Existing},
+};
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     restore::RESTORE_FORMAT,
@@ -117,7 +120,34 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         usage("--addr needs --topic; a new cluster needs its configuration file")
     );
     let (config, own) = read_config(options).map_err(usage)?;
+    check_data_root(options, &config, &own).map_err(usage)?;
     restore_to(options, &config, &own)
+}
+
+/// Returns whether neither `--id` nor a folder shows that `own` uses the data root.
+fn is_guessed(options: &RestoreOptions, own: &NodeSpec) -> bool {
+    options.id.is_none() && !options.data_root().join(&own.id).is_dir()
+}
+
+/// Fails if the data root seems to be the folder of one node, where no node would look for the backup.
+fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
+    let root = options.data_root();
+    let path = root.display();
+    anyhow::ensure!(
+        !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
+        "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
+    );
+    // A data root may have the name of its node, as in /data/n1/n1.
+    let namesake = config
+        .nodes
+        .iter()
+        .find(|node| node.id != own.id && root.ends_with(&node.id));
+    if let Some(NodeSpec { id, .. }) = namesake.filter(|_| is_guessed(options, own)) {
+        anyhow::bail!(
+            "--data-root: {path} seems to be the data folder of {id}; use the same --data-root as for wiber-node, and add --id {id}"
+        );
+    }
+    Ok(())
 }
 
 fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeSpec)> {
@@ -195,6 +225,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     } else {
         Existing::Refuse
     };
+    let may_be_elsewhere = config.nodes.len() > 1 && is_guessed(options, own);
     let read = backup::read(&options.file, &options.proxy, options.until(), |backup| {
         with_gap(backup, |backup| {
             restore::restore(backup, own, config, &options.data_root(), existing, now_us)
@@ -210,6 +241,13 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
         restored.cluster_id,
     );
     text += &gap_line(&gap);
+    if may_be_elsewhere {
+        writeln!(
+            text,
+            "if {} does not use this data root, repeat the command with --replace and the --id of a node that does",
+            own.id
+        )?;
+    }
     for (id, place) in &restored.set_aside {
         writeln!(text, "the old data of {id} is in {}", place.display())?;
     }

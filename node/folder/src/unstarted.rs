@@ -1,10 +1,10 @@
 //! Keeps a node from starting empty beside a restored backup.
 //!
-//! The problem: `wiber restore` cannot know whose volume an empty data root is, so it may write the folder of n1 on the volume
+//! `wiber restore` cannot know whose volume an empty data root is, so it may write the folder of n1 on the volume
 //! of n2. All nodes would then start without data, and found an empty cluster.
 //!
-//! The method: n2 answers nobody until n1 runs, so no cluster can form. If n1 then has not used the folder, it has another data
-//! root, and n2 takes the backup.
+//! So n2 answers nobody until n1 runs, and no cluster can form. If n1 then has no data, it has another data root, and n2 takes
+//! the backup. If n1 has older data, only the operator knows which data is wanted.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use wiber_net::admin::statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
@@ -23,7 +23,7 @@ use wiber_protocol::{
 
 use crate::{
     atomic_file::{OsFiles, at, sync_folder},
-    data_dir::{IDENTITY_FILE, LAMPORT_FILE, lock_by_hand},
+    data_dir::{DataDirError, IDENTITY_FILE, LAMPORT_FILE, lock_by_hand, set_aside},
     identity::{ContinuedLog, Identity, member},
     in_place,
     origin::ORIGIN_FILE,
@@ -39,54 +39,111 @@ struct Unstarted {
     log: ContinuedLog,
 }
 
-/// Blocks while `own` has no data and `data_root` has a restored backup that no node has used. `say` gets lines for the operator.
+/// Blocks while `own` has no data and `data_root` has a restored backup that no node has used. Returns whether `own` has taken
+/// that backup. `say` gets lines for the operator.
 pub fn settle(
     data_root: &Path,
     own: &NodeSpec,
     config: &ClusterConfig,
     now_us: i64,
     say: impl Fn(String),
-) -> anyhow::Result<()> {
-    let id = &own.id;
-    let has = |name: &str| data_root.join(id).join(name).exists();
-    if [IDENTITY_FILE, LAMPORT_FILE, in_place::RESTORED]
-        .into_iter()
-        .any(has)
+) -> anyhow::Result<bool> {
+    let (id, folder) = (&own.id, data_root.join(&own.id));
+    if has_data(&folder, id) {
+        return Ok(false);
+    }
+    let repeat = format!(
+        "repeat `wiber restore` with --replace --id {id} --data-root {}",
+        data_root.display()
+    );
+    if let Some(nested) = config
+        .nodes
+        .iter()
+        .map(|node| folder.join(&node.id))
+        .find(|path| is_unused(path))
     {
-        return Ok(());
+        bail!(
+            "{id} has no data, because the backup was restored one folder too deep, to {}; {repeat}",
+            nested.display()
+        );
     }
     let Some(found) = Unstarted::find(data_root, id)? else {
-        return Ok(());
+        return Ok(false);
     };
     let (name, path) = (&found.name, found.path.display());
-    let way_out = format!("move that folder away, and restore with this node's cluster.yaml and --id {id}");
     let named = config.node(name).with_context(|| {
         format!(
-            "{id} has no data, and {path} is a restored backup for a node that cluster.yaml lacks; {way_out}"
+            "{id} has no data, and {path} is a restored backup for a node that cluster.yaml lacks; move that folder away, and \
+             restore with this node's cluster.yaml and --id {id}"
         )
     })?;
+    let ways_out = format!(
+        "To give the backup to {id}, stop all nodes, and {repeat}. To go on without it, move that folder away"
+    );
     say(format!(
-        "waiting for {name} to start, because {path} is a restored backup"
+        "waiting for {name} to start, because {path} is a restored backup for {name}. {ways_out}"
     ));
+    let mut has_warned = false;
     loop {
         // A node writes into its folder before it answers, so the order of these two checks matters.
-        let runs = statuses(slice::from_ref(named))?
-            .iter()
+        let status = statuses(slice::from_ref(named))?
+            .into_iter()
             .flatten()
-            .any(|status| status.id == *name);
+            .find(|status| status.id == *name);
         if !is_unused(&found.path) {
-            return Ok(());
+            return Ok(false);
         }
-        if runs {
-            say(format!(
-                "{name} runs with another data root, so {id} takes the restored backup"
-            ));
-            let taken = found.give_to(own, config, data_root, now_us);
-            return taken
-                .with_context(|| format!("{id} cannot take the restored backup in {path}; {way_out}"));
+        let settled = match status {
+            Some(status) if status.cluster_id.is_none() => {
+                Some(found.give_to(own, config, data_root, now_us).map(|()| {
+                    say(format!(
+                        "{name} runs with another data root, so {id} takes the restored backup"
+                    ));
+                    true
+                }))
+            }
+            // The backup was also restored on the right volume.
+            Some(status) if status.awaited.contains(id) => {
+                let aside = set_aside(data_root, name, now_us).map_err(anyhow::Error::from);
+                Some(aside.map(|_| {
+                    say(format!(
+                        "{name} has begun a new cluster with other data, so {path} is set aside"
+                    ));
+                    false
+                }))
+            }
+            Some(status) if !has_warned && !status.members.is_empty() => {
+                has_warned = true;
+                say(format!(
+                    "still waiting, because {name} runs with other data than the restored backup in {path}. {ways_out}"
+                ));
+                None
+            }
+            _ => None,
+        };
+        match settled {
+            None => {}
+            // Another node of this data root was faster.
+            Some(Err(error)) if matches!(error.downcast_ref(), Some(DataDirError::InUse { path, .. }) if *path == found.path) =>
+                {}
+            Some(Err(_)) if !is_unused(&found.path) && !has_data(&folder, id) => return Ok(false),
+            Some(result) => {
+                return result
+                    .with_context(|| format!("{id} cannot move the restored backup in {path}. {ways_out}"));
+            }
         }
         thread::sleep(PAUSE);
     }
+}
+
+/// A node that was only prepared, or has never found a cluster, has an identity but no data. Damage is reported later.
+fn has_data(folder: &Path, id: &str) -> bool {
+    folder.join(in_place::RESTORED).exists()
+        || match Identity::load(&folder.join(IDENTITY_FILE), id, &OsFiles) {
+            Ok(Some(identity)) => identity.cluster_id.is_some(),
+            Ok(None) => folder.join(LAMPORT_FILE).exists(),
+            Err(_) => true,
+        }
 }
 
 fn is_unused(folder: &Path) -> bool {
@@ -137,6 +194,10 @@ impl Unstarted {
         let target = data_root.join(&own.id);
         fs::create_dir_all(&target)?;
         let _locks = (lock_by_hand(&target, now_us)?, lock_by_hand(&self.path, now_us)?);
+        ensure!(is_unused(&self.path), "another node has used it");
+        if target.join(IDENTITY_FILE).exists() {
+            in_place::set_aside(&target, now_us)?;
+        }
         let others = config.nodes.iter().filter(|node| node.id != own.id).map(member);
         Identity::of_new_cluster(
             member(own),

@@ -53,13 +53,14 @@ struct Found {
 /// Gives the data folder of the node `own` a new identity, as the first member of a new cluster. Logs first which
 /// messages may be missing. Does nothing if an earlier start with `--force-new-cluster` has already done it.
 ///
-/// `given_up` is the value of `--give-up-entry`. Fails if the old cluster still has a majority.
+/// `given_up` is the value of `--give-up-entry`, and `only_prepares` that of `--prepare`. Fails if the old cluster still has a majority.
 pub fn force(
     identity: Identity,
     own: &NodeSpec,
     config: &ClusterConfig,
     folder: &DataDir,
     given_up: Option<u64>,
+    only_prepares: bool,
     rng: &mut dyn Rng,
 ) -> anyhow::Result<Identity> {
     let id = &own.id;
@@ -84,7 +85,11 @@ pub fn force(
         .filter(|node| node.id != *id)
         .cloned()
         .collect();
-    let is_repeated = identity.continued_log.is_some_and(|log| log.forced);
+    let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
+    let other_entry = given_up.filter(|from| Some(*from) != founding_index);
+    // Options can be left over in the command of a service, but that command has no `--prepare`.
+    let is_new_request = only_prepares && other_entry.is_some();
+    let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
     // warning. The node must start, so that the other nodes can repair its log.
     let is_cut = match give_up::damaged(folder, &options, given_up, &others) {
@@ -100,14 +105,14 @@ pub fn force(
             "ignored --force-new-cluster: an earlier start has already made the new cluster {old_cluster}. Remove the \
              option from the command. It takes effect again after a start without it"
         );
+        if let Some(from) = other_entry {
+            tracing::warn!(target: "node", "log entry {from} is kept. To give it up, run this command once with --prepare");
+        }
         return Ok(identity);
     }
     if let Some(from) = given_up.filter(|_| !is_cut) {
         // The command was probably repeated. It would delete everything that the new cluster has stored.
-        if identity
-            .continued_log
-            .is_some_and(|log| log.founding_entry.index == from)
-        {
+        if other_entry.is_none() {
             bail!(
                 "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \
                  given up. Start {id} without both options"

@@ -24,6 +24,7 @@ use super::{
     convert::{self, from_log_id},
     network::PurgeGoal,
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
+    state_machine::apply_failure,
     types::{Engine, Metrics, Proposal, TypeConfig},
 };
 use crate::timings::Timings;
@@ -76,7 +77,9 @@ impl Raft {
         state_machine: StateMachine,
     ) -> anyhow::Result<Self> {
         let purge_goal = network.purge_goal.clone();
-        let engine = Engine::new(own.0, config(timings)?, network, log, state_machine).await?;
+        let engine = Engine::new(own.0, config(timings)?, network, log, state_machine).await;
+        let engine =
+            engine.map_err(|error| apply_failure(&error).map_or_else(|| error.into(), anyhow::Error::msg))?;
         let leadership = LeadershipWatch::start(&engine);
         Ok(Self(engine, leadership, purge_goal))
     }

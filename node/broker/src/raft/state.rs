@@ -151,7 +151,8 @@ impl<'a> RaftState<'a> {
     /// Returns why the engine has stopped. `None` while the engine runs.
     pub(crate) fn failure(self) -> Option<String> {
         let running = self.0.running_state.as_ref();
-        running.err().map(ToString::to_string)
+        let error = running.err()?;
+        Some(super::state_machine::apply_failure(error).unwrap_or_else(|| error.to_string()))
     }
 }
 

@@ -76,6 +76,15 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
     amounts
 }
 
+const CANNOT_APPLY: &str = "cannot apply log entry";
+
+/// Returns the state machine's own words from an error of the engine, if applying has failed. The engine keeps only the text of
+/// a cause, and puts the last index of the batch before it, which an operator could mistake for the failed entry.
+pub(super) fn apply_failure(error: &impl ToString) -> Option<String> {
+    let mut text = error.to_string();
+    text.rfind(CANNOT_APPLY).map(|at| text.split_off(at))
+}
+
 impl StateMachine {
     /// Returns the entry after the last applied one. `read` is a read-ahead buffer, which is refilled with entries
     /// below `end`.
@@ -107,7 +116,7 @@ impl StateMachine {
                 )
             }
         };
-        let text = format!("cannot apply log entry {index} of term {term}: {cause}");
+        let text = format!("{CANNOT_APPLY} {index} of term {term}: {cause}");
         tracing::error!(target: "node", "{text}");
         Err(io::Error::other(text))
     }

@@ -33,6 +33,13 @@ struct Known {
     members: Vec<NodeSpec>,
 }
 
+/// What a node says about its cluster.
+struct Answer {
+    line: Option<NodesLine>,
+    /// A removed node is out of service, and keeps listing the members that it last knew.
+    is_in_service: bool,
+}
+
 fn has(nodes: &[NodeSpec], node: &NodeSpec) -> bool {
     nodes.iter().any(|other| is_same_address(other, node))
 }
@@ -93,24 +100,33 @@ impl Roster {
         let own = self.cluster_id.lock().map(|id| id.to_string());
         let asked = union(known.given.iter().chain(&known.members));
         let answers = join_all(asked.iter().map(|node| ask(node, &asked))).await;
-        let of_cluster = || {
-            let lines = asked
-                .iter()
-                .zip(&answers)
-                .filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?.as_ref()?)));
+        let of_cluster = |is_in_service: bool| {
+            let lines = asked.iter().zip(&answers).filter_map(move |(node, answer)| {
+                let answer = answer
+                    .as_ref()
+                    .ok()
+                    .filter(|answer| answer.is_in_service == is_in_service)?;
+                Some((node, answer.line.as_ref()?))
+            });
             lines.filter(|(_, line)| Some(&line.cluster_id) == own.as_ref())
         };
-        let members = union(of_cluster().flat_map(|(_, line)| &line.nodes));
-        if !members.is_empty() {
-            known.learned = union(known.learned.iter().chain(of_cluster().map(|(node, _)| node)));
+        let members = union(of_cluster(true).flat_map(|(_, line)| &line.nodes));
+        if members.is_empty() {
+            // A removed node may know its successor.
+            let referred = of_cluster(false).flat_map(|(_, line)| &line.nodes);
+            known.members = union(known.members.iter().chain(referred));
+            let out_of_service = union(of_cluster(false).map(|(node, _)| node));
+            known.learned.retain(|node| !has(&out_of_service, node));
+        } else {
+            known.learned = union(known.learned.iter().chain(of_cluster(true).map(|(node, _)| node)));
             known.learned.retain(|node| has(&members, node));
             known.members = members;
         }
         // The address of a former member would cost each request a timeout, and outvote a restored cluster.
-        let given = asked
-            .iter()
-            .zip(&answers)
-            .filter(|(node, answer)| has(&known.given, node) && (answer.is_ok() || known.learned.is_empty()));
+        let given = asked.iter().zip(&answers).filter(|(node, answer)| {
+            has(&known.given, node)
+                && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
+        });
         *self.used.lock() = union(known.learned.iter().chain(given.map(|(node, _)| node)));
         let errors: Option<Vec<_>> = answers.into_iter().map(Result::err).collect();
         errors?.into_iter().find(AdminError::is_denied)
@@ -118,13 +134,19 @@ impl Roster {
 }
 
 /// Asks a node for its cluster and the members. A writer need not reach the client port, but that port has the newer addresses.
-async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Option<NodesLine>, AdminError> {
+async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> {
     let (_, body) = admin::fetch(node, admin::get("/status"), TIMEOUT).await?;
     if let Ok(Some(line)) = timeout(TIMEOUT, ask_client_port(node)).await {
-        return Ok(Some(line));
+        return Ok(Answer {
+            line: Some(line),
+            is_in_service: true,
+        });
     }
-    let line = || {
-        let status: NodeStatus = serde_json::from_slice(&body).ok()?;
+    let status: Option<NodeStatus> = serde_json::from_slice(&body).ok();
+    let is_in_service = status
+        .as_ref()
+        .is_none_or(|status| status.out_of_service.is_none());
+    let line = status.and_then(|status| {
         let mut line = NodesLine::of_status(status.cluster_id, &status.members)?;
         // The status of a copied cluster can still list the addresses of the original.
         let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
@@ -132,6 +154,6 @@ async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Option<NodesLine>, A
             line.nodes.clear();
         }
         Some(line)
-    };
-    Ok(line())
+    });
+    Ok(Answer { line, is_in_service })
 }

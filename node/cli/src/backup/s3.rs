@@ -252,7 +252,8 @@ impl Bucket {
             let (error, patience, asked) = match self.http.send(method, &sign(&keys), upload) {
                 Ok(answer) if answer.status().is_success() => return succeed(Some(answer.into_body())),
                 Ok(answer) => {
-                    let Refusal { cause, reason, pause } = Refusal::of(&answer, method == Method::DELETE);
+                    let Refusal { cause, reason, pause } =
+                        Refusal::of(&answer, &self.http.answerer(), method == Method::DELETE);
                     match cause {
                         Cause::Missing => return succeed(None),
                         Cause::Passing => {}

@@ -41,6 +41,19 @@ struct Detail {
     unchanged: bool,
 }
 
+/// Since when a change has been held up without a break. A new leader has heard from no member yet, so for a moment it
+/// reports a lost majority.
+#[derive(Default)]
+struct Holdup(Option<Instant>);
+
+impl Holdup {
+    /// Notes whether the change is held up `now`. Returns whether that has lasted long enough to tell the user.
+    fn lasts(&mut self, is_held_up: bool, now: Instant) -> bool {
+        self.0 = is_held_up.then(|| self.0.unwrap_or(now));
+        self.0.is_some_and(|since| now - since >= LOOK_PAUSE)
+    }
+}
+
 /// Asks all nodes for the members. Returns the first answer that names a leader, or else the newest answer.
 pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Result<Members> {
     let mut requests = JoinSet::new();
@@ -106,7 +119,7 @@ pub(super) async fn change(
     nodes.sort_by_key(|node| node.id == request.id);
     let own = OwnCluster::new(&nodes);
     let mut failing_since = Instant::now();
-    let mut reported = None;
+    let (mut reported, mut holdup) = (None, Holdup::default());
     loop {
         let (mut reasons, mut no_majority) = (Vec::new(), None);
         // Whether a node has denied access, and whether a node that has not may still do the change.
@@ -126,7 +139,7 @@ pub(super) async fn change(
                 Answer::Lost(reason) => {
                     request.again = true;
                     // The node failed while the change was going on, so the others get the whole time again.
-                    failing_since = Instant::now();
+                    (failing_since, holdup) = (Instant::now(), Holdup::default());
                     reason
                 }
             };
@@ -139,7 +152,7 @@ pub(super) async fn change(
             bail!(reason);
         }
         // A new leader is usually elected sooner.
-        if failing >= LOOK_PAUSE && reported.as_ref() != Some(&reason) {
+        if holdup.lasts(true, Instant::now()) && reported.as_ref() != Some(&reason) {
             warn(&format!("waiting: {reason}"));
             reported = Some(reason);
         }
@@ -225,7 +238,7 @@ enum End {
 async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> End {
     let started = Instant::now();
     let mut answered = started;
-    let mut reported = None;
+    let (mut reported, mut holdup) = (None, Holdup::default());
     while answered.elapsed() < SILENCE {
         sleep(LOOK_PAUSE).await;
         let Ok(members) = list_of(node, LOOK_PAUSE).await else {
@@ -233,6 +246,9 @@ async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> End {
         };
         answered = Instant::now();
         let mut progress = members.lost_majority().map(|reason| format!("waiting: {reason}"));
+        if !holdup.lasts(progress.is_some(), answered) && progress.is_some() {
+            continue;
+        }
         if let Some(hint) = hint.filter(|_| progress.is_none()) {
             progress = hint.progress(&members);
             if hint.awaits_start(&members) {
@@ -263,4 +279,19 @@ async fn status_of(hint: &StartHint) -> Option<NodeStatus> {
     let (_, body) = admin::fetch(node, admin::get("/status"), LOOK_PAUSE).await.ok()?;
     let status: NodeStatus = serde_json::from_slice(&body).ok()?;
     (status.id == node.id).then_some(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_that_is_missed_only_once_is_not_reported() {
+        let (mut holdup, mut now) = (Holdup::default(), Instant::now());
+        let told = [true, false, true, true].map(|is_held_up| {
+            now += LOOK_PAUSE;
+            holdup.lasts(is_held_up, now)
+        });
+        assert_eq!(told, [false, false, false, true]);
+    }
 }

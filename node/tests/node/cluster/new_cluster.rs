@@ -180,6 +180,7 @@ fn a_crash_right_after_the_change_of_the_identity_needs_no_further_option() {
         &config,
         &folder,
         None,
+        false,
         &mut rng,
     );
     let forced = forced

@@ -41,11 +41,18 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
     let (_, way_out) = said.split_once("start one with ").expect(&said);
     let options: Vec<&str> = way_out.split([' ', ',']).take(3).collect();
     let named = format!("cannot apply log entry {} of term", options[2]);
-    assert!(said.contains(&named), "{said}");
+    let line = said
+        .lines()
+        .find(|line| line.starts_with("wiber-node: "))
+        .expect(&said);
+    assert_eq!(line.rfind(&named), Some("wiber-node: ".len()), "{line}");
     for (options, code, words) in [
         (&options[1..], 2, "ignored --give-up-entry"),
         (&[options[0], options[1], "0"], 2, "keeps no earlier state"),
         (&[options[0], options[1], "9999"], 2, "Use a node that has entry"),
+        // Regression: after a first attempt without the entry, the right command was ignored.
+        (&[options[0], "--prepare"], 0, "is now the only member"),
+        (&options[..], 2, "run this command once with --prepare"),
         (
             &[options[0], options[1], options[2], "--prepare"],
             0,

@@ -53,6 +53,14 @@ impl Http {
         })
     }
 
+    /// Returns who has written an answer. Without a tunnel, a proxy can answer in the server's place.
+    pub(super) fn answerer(&self) -> String {
+        match (&self.proxy, &self.tls) {
+            (Some(proxy), None) => format!("the proxy {} or the server behind it", proxy.address()),
+            _ => "the server".to_owned(),
+        }
+    }
+
     pub(super) fn send(
         &self,
         method: &Method,

@@ -66,6 +66,10 @@ impl Proxy {
         })
     }
 
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
     pub(super) async fn connect(&self) -> anyhow::Result<TcpStream> {
         outside::connect(&self.host, self.port).await.context("the proxy")
     }

@@ -47,7 +47,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn of(answer: &Response<Bytes>, is_deletion: bool) -> Self {
+    pub(super) fn of(answer: &Response<Bytes>, answerer: &str, is_deletion: bool) -> Self {
         let (status, text) = (answer.status().as_u16(), String::from_utf8_lossy(answer.body()));
         let field = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
         let [code, message] = ["Code", "Message"].map(|name| field(name).unwrap_or_default());
@@ -73,7 +73,7 @@ impl Refusal {
             .and_then(|value| value.to_str().ok()?.parse().ok());
         Self {
             cause,
-            reason: format!("the server answers {status} {code} {message}")
+            reason: format!("{answerer} answers {status} {code} {message}")
                 .trim_end()
                 .to_owned()
                 + hint,
@@ -109,7 +109,7 @@ mod tests {
                 .status(status)
                 .body(format!("<Code>{code}</Code>").into());
             assert_eq!(
-                Refusal::of(&answer.unwrap(), false).cause,
+                Refusal::of(&answer.unwrap(), "the server", false).cause,
                 cause,
                 "{status} {code}"
             );
