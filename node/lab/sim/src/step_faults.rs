@@ -10,7 +10,6 @@ use crate::{
     clients::Clients,
     cluster::Cluster,
     count::Count,
-    dice::Dice,
     feature::Feature,
     host::End,
     say,
@@ -104,8 +103,7 @@ async fn fill_disks(cluster: &Cluster, clients: &Clients) {
     let is_long = world
         .settings()
         .pairs
-        .contains(&[Feature::Join, Feature::FullDisk])
-        && Dice::new(world.seed(), "full", 0).permille(750);
+        .contains(&[Feature::Join, Feature::FullDisk]);
     let end = Instant::now() + if is_long { LONG_FULL } else { FULL };
     while Instant::now() < end {
         crowd();

@@ -125,8 +125,8 @@ impl Meeting {
     fn job(&self, id: &str) -> NewJob {
         let padding = ".".repeat(match (self.has(Feature::FullDisk), id) {
             (false, _) => 0,
-            // The reserve has no room for this result.
-            (true, CHILD) => 200_000,
+            // The reserve rarely has room for this result.
+            (true, CHILD) => 600_000,
             (true, _) => 600,
         });
         let job = NewJob::new(format!("{id}{padding}")).id(id).key(NAME);
