@@ -64,6 +64,16 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
         query.limit = 1;
         let page = session.conversations(&query).await.expect("a list");
         assert_eq!((&*page.conversations[0].with, page.next_after), ("b", None));
+        let refusal = session
+            .mark_read("dm:b:zoe", "zoe", 1)
+            .await
+            .expect_err("an older format");
+        assert!(refusal.to_string().contains("switch-format"), "{refusal}");
+        let leader = cluster.hosts[0].replica().expect("a running node");
+        let switched = leader
+            .switch_format(wiber_protocol::conversation::MARKERS_FORMAT, "a test")
+            .await;
+        switched.expect("the node knows the format");
         assert_eq!(session.mark_read("dm:b:zoe", "zoe", 1).await.ok(), Some(1));
         assert!(session.mark_read("dm:a:zoe", "zoe", 1).await.is_err());
     });
