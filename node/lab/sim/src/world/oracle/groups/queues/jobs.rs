@@ -532,7 +532,14 @@ impl Jobs {
                 && !job.key.as_deref().is_some_and(is_locked)
         });
         let is_at_rest = state.consumers.wake_ms().is_none_or(|wake_ms| wake_ms > now_ms);
+        // Log format 4 must keep a released fault: under a limit without lanes, a deleted job can hold up the next ones.
+        let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_lack(first - 1);
+        let is_stuck_as_released = state.log_format() == 4
+            && settings.lanes == 0
+            && (settings.max_running.is_some() || settings.rate.is_some())
+            && waiting.clone().next().is_some_and(follows_deleted);
         let is_halted = !is_at_rest
+            || is_stuck_as_released
             || group.has_isolated()
             || settings.paused
             || now_ms < self.deferred_until_ms
