@@ -86,6 +86,8 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
 
 /// Leaves the leader of five voters with a single follower for a moment. The two must not confirm a read.
 async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
+    // If two hosts believe that they lead, `others` lacks the second, which can still have a majority.
+    (others.len() + 1 == cluster.hosts.len()).then_some(())?;
     let (follower, majority) = others.split_first()?;
     let (leading, replica, process) = (
         leader.replica()?,
