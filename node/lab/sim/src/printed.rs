@@ -23,6 +23,14 @@ struct Printed(World);
 
 /// Writes this thread's log messages into the trace until the guard is dropped.
 pub(crate) fn install(world: &World) -> DefaultGuard {
+    // While only one subscriber exists, `tracing` lets the first thread that reaches a log message decide for all threads.
+    // A thread without a trace would turn that message off. A second, silent subscriber prevents this.
+    static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+    SECOND.get_or_init(|| {
+        Registry::default()
+            .with(tracing::level_filters::LevelFilter::OFF)
+            .into()
+    });
     tracing::subscriber::set_default(Registry::default().with(Printed(world.clone())))
 }
 
