@@ -1,5 +1,5 @@
 # Publishes Wiber when a tag such as v0.4.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
-# The logic is in ./dev and config/package/release. docs/releasing.md says what to set up first.
+# The logic is in ./dev and config/package/release. docs/internals/releasing.md says what to set up first.
 name: release
 
 on:

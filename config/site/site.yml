@@ -84,7 +84,7 @@ nav:
           - python.md
           - django.md
           - typescript.md
-          - Rust: library.md
+          - Rust: rust.md
           - HTTP: http.md
           - NATS: nats.md
           - The wiber command: cli.md
@@ -128,7 +128,7 @@ nav:
           - configuration.md
   - The code:
       - Architecture: architecture.md
-      - internals.md
-      - simulation.md
-      - developing.md
-      - releasing.md
+      - internals/internals.md
+      - internals/simulation.md
+      - internals/developing.md
+      - internals/releasing.md

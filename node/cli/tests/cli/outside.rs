@@ -10,7 +10,7 @@ fn the_examples_of_the_manual_work_outside_the_workspace() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let example = fs::read_to_string(root.join("node/client/examples/hello.rs")).unwrap();
     assert!(
-        fs::read_to_string(root.join("docs/library.md"))
+        fs::read_to_string(root.join("docs/rust.md"))
             .unwrap()
             .contains(&example)
     );
