@@ -94,7 +94,6 @@ nav:
           - sizing.md
           - kubernetes.md
           - security.md
-          - remote-access.md
           - monitoring.md
       - Operate a cluster:
           - operations.md
@@ -111,6 +110,7 @@ nav:
           - Jobs: work-reference.md
           - Lanes, priorities and limits: lanes.md
           - Python and TypeScript: libraries.md
+          - rights.md
           - time.md
           - performance.md
       - Libraries:

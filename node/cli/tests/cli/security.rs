@@ -1,4 +1,4 @@
-//! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/security.md`.
+//! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/rights.md`.
 
 mod audit;
 mod certificates;
@@ -18,7 +18,7 @@ use wiber_client::{Connector, Credentials};
 
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
-const DOCUMENT: &str = include_str!("../../../../docs/security.md");
+const DOCUMENT: &str = include_str!("../../../../docs/rights.md");
 /// With this setting, the tests are strangers although they run on the nodes' machine.
 const STRICT: &str = ", trust_loopback: false";
 
