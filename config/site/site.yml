@@ -72,7 +72,6 @@ nav:
   - Guides:
       - Run jobs:
           - work.md
-          - jobs.md
           - steps.md
           - pairs.md
           - schedules.md
@@ -108,8 +107,6 @@ nav:
       - Rules:
           - Guarantees: guarantees.md
           - Jobs: work-reference.md
-          - Lanes, priorities and limits: lanes.md
-          - Python and TypeScript: libraries.md
           - rights.md
           - time.md
           - performance.md

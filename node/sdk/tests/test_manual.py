@@ -31,7 +31,6 @@ PAGES = {
     "docs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
-    "docs/jobs.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/python.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
 }
