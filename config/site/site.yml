@@ -97,7 +97,6 @@ nav:
       - Operate a cluster:
           - operations.md
           - backup.md
-          - restore-queue.md
           - upgrade.md
           - disks.md
           - following.md
