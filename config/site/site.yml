@@ -90,7 +90,7 @@ nav:
   - Operations:
       - Go to production:
           - Checklist: production.md
-          - sizing.md
+          - performance.md
           - kubernetes.md
           - security.md
           - monitoring.md
@@ -108,7 +108,6 @@ nav:
           - Jobs: work-reference.md
           - rights.md
           - time.md
-          - performance.md
       - Libraries:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md
@@ -126,5 +125,6 @@ nav:
       - Architecture: architecture.md
       - internals/internals.md
       - internals/simulation.md
+      - internals/compatibility.md
       - internals/developing.md
       - internals/releasing.md

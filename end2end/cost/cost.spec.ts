@@ -1,4 +1,4 @@
-// Measures the figures of "Cost" in docs/dashboard.md and prints them: `./dev bench page`. Needs Linux and a quiet
+// Measures the figures of "The dashboard" in docs/performance.md and prints them: `./dev bench page`. Needs Linux and a quiet
 // machine. WIBER_PLACES chooses other pages, separated by spaces.
 import { execFile, execFileSync } from 'node:child_process';
 import { join } from 'node:path';
