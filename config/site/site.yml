@@ -63,31 +63,21 @@ markdown_extensions:
 nav:
   - Start:
       - Overview: index.md
-      - Tutorial: tutorial.md
+      - first-messages.md
       - concepts.md
+      - guarantees.md
       - Install: install.md
       - dashboard.md
-      - celery.md
-      - bullmq.md
-  - Guides:
-      - Run jobs:
-          - work.md
-          - steps.md
-          - pairs.md
-          - schedules.md
-          - outbox.md
-      - Keep messages:
-          - conversations.md
-          - topics.md
+  - Messages:
+      - topics.md
+      - conversations.md
+      - time.md
       - Write a program:
-          - python.md
-          - django.md
-          - typescript.md
-          - Rust: rust.md
-          - HTTP: http.md
-          - NATS: nats.md
           - The wiber command: cli.md
-  - Operations:
+          - HTTP: http.md
+          - Rust: rust.md
+          - NATS: nats.md
+  - Cluster:
       - Go to production:
           - Checklist: production.md
           - performance.md
@@ -102,12 +92,25 @@ nav:
           - following.md
           - recovery.md
           - troubleshooting.md
+  - Jobs:
+      - tutorial.md
+      - Run jobs:
+          - work.md
+          - steps.md
+          - pairs.md
+          - schedules.md
+          - outbox.md
+      - Write a program:
+          - python.md
+          - django.md
+          - typescript.md
+      - Move to Wiber:
+          - celery.md
+          - bullmq.md
   - Reference:
       - Rules:
-          - Guarantees: guarantees.md
           - Jobs: work-reference.md
           - rights.md
-          - time.md
       - Libraries:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md

@@ -25,6 +25,7 @@ PREPARATIONS = {
 }
 #: A page with both languages runs once for each, because their examples use the same queues.
 PAGES = {
+    "docs/first-messages.md": PREPARATIONS["python"],
     "docs/tutorial.md python": "",
     "docs/tutorial.md ts": "",
     "docs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
