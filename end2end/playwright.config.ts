@@ -11,6 +11,9 @@ const installed = [
   '/usr/bin/google-chrome',
 ].find((path) => path && existsSync(path));
 
+// These projects open no browser, and each of their tests loads the whole machine.
+const live = { testDir: 'live', workers: 1, timeout: 600_000, use: { trace: 'off' } } as const;
+
 export default defineConfig({
   outputDir: 'test-results',
   globalSetup: './fixtures/run_folder.ts',
@@ -47,6 +50,9 @@ export default defineConfig({
     { name: 'readme', testDir: 'readme' },
     { name: 'leptos', testDir: 'leptos' },
     { name: 'cost', testDir: 'cost', fullyParallel: false },
+    { name: 'live', ...live },
+    { name: 'live-trials', ...live, testMatch: ['*.spec.ts', '*.trial.ts'] },
+    { name: 'live-bench', ...live, testMatch: '*.bench.ts' },
     { name: 'installed', testDir: 'installed' },
     { name: 'pictures', testDir: 'pictures' },
   ],

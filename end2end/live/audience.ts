@@ -1,0 +1,74 @@
+// Many readers of numbered messages. Each checks that it gets every number once and in order.
+import { WebSocket } from 'ws';
+import type { Dialogue, Server } from './contenders.ts';
+import { range, type Rig } from './rig.ts';
+
+const OPENING_AT_ONCE = 100;
+/** Linux has 28,000 ports for the connections from one address, and searches long for a free one when most are taken. */
+const SOCKETS_PER_ADDRESS = 5_000;
+
+/** Returns a message of 100 bytes whose number a reader finds without parsing the frame. */
+export function numbered(number: number): string {
+  return `~${number}~`.padEnd(100, 'x');
+}
+
+export class Audience {
+  deliveries = 0;
+  /** Whether a reader whose socket ends tries again within a second. Otherwise the test fails. */
+  reconnects = false;
+  #readers = 0;
+  #isClosed = false;
+  #goal: { deliveries: number; reached: (at_ms: number) => void } | undefined;
+  readonly #sockets = new Set<WebSocket>();
+
+  constructor(rig: Rig, readonly server: Server) {
+    rig.defer(() => {
+      this.#isClosed = true;
+      for (const socket of this.#sockets) socket.terminate();
+    });
+  }
+
+  /** Adds one reader for each topic, and waits until all have subscribed. */
+  async add(topics: string[]): Promise<void> {
+    const left = topics.values();
+    await Promise.all(range(OPENING_AT_ONCE).map(async () => {
+      for (const topic of left) {
+        const reader = this.#readers++;
+        await new Promise<void>((subscribed) => this.#open(this.server.dialogue(topic, reader), reader, 0, subscribed));
+      }
+    }));
+  }
+
+  /** Publishes a message, and returns the milliseconds until `readers` have it. */
+  async time(topic: string, number: number, readers: number): Promise<number> {
+    const arrival = new Promise<number>((reached) => (this.#goal = { deliveries: this.deliveries + readers, reached }));
+    const began = performance.now();
+    await this.server.publish(topic, numbered(number));
+    return (await arrival) - began;
+  }
+
+  #open(dialogue: Dialogue, reader: number, received: number, subscribed: () => void): void {
+    if (this.#isClosed) return;
+    const localAddress = `127.0.0.${2 + Math.floor(reader / SOCKETS_PER_ADDRESS)}`;
+    const socket = new WebSocket(dialogue.url(received), { perMessageDeflate: false, localAddress });
+    let failure = '';
+    this.#sockets.add(socket);
+    socket.on('open', () => dialogue.greeting && socket.send(dialogue.greeting(received)));
+    socket.on('message', (data) => {
+      const frame = data.toString();
+      const numbers = frame.match(/~\d+~/g);
+      if (!numbers && dialogue.hear(frame, (text) => socket.send(text))) subscribed();
+      for (const number of numbers ?? []) {
+        if (number !== `~${received++}~`) throw new Error(`reader ${reader} expected message ${received - 1}, and got ${frame}`);
+        if (++this.deliveries === this.#goal?.deliveries) this.#goal.reached(performance.now());
+      }
+    });
+    socket.on('error', (error) => (failure = error.message));
+    socket.on('close', (code, reason) => {
+      this.#sockets.delete(socket);
+      if (this.#isClosed) return;
+      if (!this.reconnects) throw new Error(`the socket of reader ${reader} has ended: ${code} ${reason}${failure}`);
+      setTimeout(() => this.#open(dialogue, reader, received, subscribed), Math.random() * 1_000);
+    });
+  }
+}

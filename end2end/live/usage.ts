@@ -1,0 +1,42 @@
+// What processes cost, from Linux's /proc.
+import { readFileSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+
+/** The unit of the times in `/proc/<pid>/stat`. */
+const TICK_MS = 10;
+
+function sum(pids: number[], file: string, parse: (text: string) => number): number {
+  return pids.reduce((total, pid) => total + parse(readFileSync(`/proc/${pid}/${file}`, 'utf8')), 0);
+}
+
+/** Returns the processor time so far, in the programs and in the kernel. */
+export function processorMs(pids: number[]): number {
+  return sum(pids, 'stat', (text) => {
+    const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
+    return (Number(fields[11]) + Number(fields[12])) * TICK_MS;
+  });
+}
+
+/** Returns the share of one processor that the processes take in the next seconds. */
+export async function processorPercent(pids: number[], seconds: number): Promise<number> {
+  const [before, began] = [processorMs(pids), performance.now()];
+  await delay(seconds * 1_000);
+  return (100 * (processorMs(pids) - before)) / (performance.now() - began);
+}
+
+/** Returns the resident memory, without the programs' code. */
+export function memoryKib(pids: number[]): number {
+  return sum(pids, 'status', (text) => Number(/RssAnon:\s+(\d+)/.exec(text)![1]));
+}
+
+export function maxOpenFiles(): number {
+  return sum([process.pid], 'limits', (text) => Number(/Max open files\s+(\d+)/.exec(text)![1]));
+}
+
+export function percentile(values: number[], percent: number): number {
+  return values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1]!;
+}
+
+export function report(what: string, value: number, unit: string): void {
+  console.log(`    ${what.padEnd(72)} ${value.toFixed(value < 10 ? 2 : 1).padStart(8)} ${unit}`);
+}
