@@ -41,7 +41,7 @@ frameworks() {
 node_frameworks() {
   local version home
   need_npm
-  step node-frameworks "Installing the frameworks for Node" npm ci --prefix node/sdk/frameworks --no-audit --no-fund
+  step node-frameworks "Installing the frameworks for Node" npm ci --prefix node/sdk/frameworks --ignore-scripts --no-audit --no-fund
   step typescript "Compiling the TypeScript library" build_typescript
   step typescript-frameworks "Compiling its tests with frameworks" node/sdk/node_modules/.bin/tsc --project node/sdk/frameworks
   for version in $oldest_node $newest_node; do
@@ -51,6 +51,10 @@ node_frameworks() {
       env PATH="$home/bin:$binaries:$PATH" node --test --test-concurrency 1 \
       node/sdk/build/{library,jobs,tasks,declarations,processes}.test.mjs node/sdk/frameworks/build/frameworks/frameworks.test.mjs
   done
+  need_test_programs
+  need_library_tools
+  step orms "Running the outbox's recipes with four ORMs" \
+    env PATH="$home/bin:$PATH" pytest --quiet -rs -p no:cacheprovider node/sdk/tests/trial_orms.py
 }
 
 python_frameworks() {
@@ -61,7 +65,8 @@ python_frameworks() {
       step "install-$version" "Installing Python $version and its frameworks" install_python "$homes-$version" "$version"
     step "python-$version" "Testing the library with Python $version" \
       env PATH="$homes-$version/bin:$homes-$oldest_python/bin:$PATH" WIBER_FRAMEWORKS=1 PYTHONDONTWRITEBYTECODE=1 \
-      pytest --quiet -p no:cacheprovider node/sdk/tests/test_{frameworks,tasks,workers}.py
+      WIBER_DJANGO_PYTHON="$homes-$version/bin/python" \
+      pytest --quiet -p no:cacheprovider -k "not guide" node/sdk/tests/test_{frameworks,tasks,calls,workers,django}.py
   done
 }
 

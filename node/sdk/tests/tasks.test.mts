@@ -26,12 +26,53 @@ test("each job reaches its task, with data that fits", async () => {
   const echoes = await echo.enqueueMany(["7", null, undefined]);
   assert.deepEqual(await Promise.all(echoes.map(({ id }) => echo.job(id).result())), ["7", null, "default"]);
   await assert.rejects((await lossy.enqueue()).result(), /ResultMissing.*result.seen is of the class Set/);
-  for (const name of ["year", "new"]) await assert.rejects((await queue.enqueue({}, { name })).result(), /JobFailed/);
+  for (const name of ["year", "new"])
+    await assert.rejects((await queue.enqueue({ at: "?" }, { name })).result(), /JobFailed/);
   assert.match(lines.join("\n"), /^error .*\(year\) of routes is dead after attempt 1: InvalidData: .*data.at/m);
   assert.match(lines.join("\n"), /^error .*\(new\) of routes is dead after attempt 2: UnknownTask/m);
   assert.throws(() => new Worker("other", [year]), /belongs to routes/);
   assert.throws(() => new Worker(queue, [echo, queue.task("echo", () => {})]), /two tasks/);
   assert.throws(() => new Worker(queue, echo), /in a list/);
+});
+
+test("the data of another version gets further attempts, and a loss is warned of", async () => {
+  const [queue, lines] = [new Queue("versions", TWICE), logged()];
+  const strict = queue.task("strict", () => {}, { schema: z.strictObject({ kind: z.enum(["a"]) }) });
+  const loose = queue.task("loose", () => {}, { schema: z.object({}) });
+  new Worker(queue, [strict, loose]);
+  for (const data of [{}, { kind: "b" }, { kind: "a", more: 1 }])
+    await assert.rejects((await queue.enqueue(data, { name: "strict" })).result(), /JobFailed/);
+  assert.equal(lines.filter((text) => text.includes("is dead after attempt 2")).length, 3);
+  await (await queue.enqueue({ more: 1 }, { name: "loose" })).result();
+  queue.task("any", () => {}, { schema: z.any() }).message({ at: new Date() });
+  queue.task("bare", (_: unknown) => {}).message([new (class Point {})()]);
+  queue.task("fine", () => {}, { schema: z.object({ at: z.coerce.date() }) }).message({ at: new Date() });
+  const losses = lines.flatMap((text) => /without its (.*);/.exec(text)?.[1] ?? []);
+  assert.deepEqual(losses, ["property more", "class Date", "class Point"]);
+});
+
+test("a timeout shows the error with which its handler has ended", async () => {
+  const queue = new Queue("overrun", { maxDeliveries: 1 });
+  async function slowCall(job: Job) {
+    await until(() => job.signal.aborted);
+    throw new Error("aborted");
+  }
+  new Worker(queue, slowCall, { maxRunMs: 20 });
+  await assert.rejects((await queue.enqueue(1)).result(), /TimedOut.*slowCall/s);
+});
+
+test("a text that comes only in Base64 is text", async () => {
+  const { decoded } = await import(new URL("../typescript/dist/message.js", import.meta.url).href);
+  const bodies = [
+    ["text/plain", "YQA="],
+    ["application/json", "MQ=="],
+    ["image/png", "YQA="],
+    ["", "/w=="],
+  ];
+  assert.deepEqual(
+    bodies.map(([type, data]) => decoded(type, "", data)),
+    ["a\0", 1, Buffer.from("a\0"), Buffer.of(255)],
+  );
 });
 
 test("a task refuses what a queue only warns of", async () => {

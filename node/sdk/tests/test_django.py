@@ -19,10 +19,13 @@ with_django = pytest.mark.skipif(not (PYTHON or os.environ.get("CI")), reason="i
 
 @pytest.fixture(autouse=True)
 def _installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Programs get a node, and the library from its wheel."""
-    [wheel] = ROOT.glob("target/package/python/wiber-*.whl")
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(tmp_path / "packages")
+    """Programs get a node, and the library from its wheel. `./dev frameworks` builds no wheel."""
+    if os.environ.get("WIBER_FRAMEWORKS"):
+        (tmp_path / "packages").symlink_to(SDK / "python")
+    else:
+        [wheel] = ROOT.glob("target/package/python/wiber-*.whl")
+        with zipfile.ZipFile(wheel) as archive:
+            archive.extractall(tmp_path / "packages")
     node = Nodes(tmp_path / "node", 1)
     monkeypatch.setenv("PYTHONPATH", f"{tmp_path}/packages:{SDK}/tests")
     monkeypatch.setenv("WIBER_ADDR", node.addresses)
@@ -66,6 +69,22 @@ def test_the_backend_works_through_a_restart_of_the_database(start: Start, monke
         worker = start(*django, "wiber_work", "--processes", "1")
         run_cases("Connections", "Processes")
         assert worker.await_line("finished crash") == "FAILED 3"
+
+
+@with_django
+def test_plain_tasks_need_no_backport_and_no_migrations(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    django = PYTHON, "-m", "django"
+    count_caches = *django, "shell", "-v0", "-c", "from django_plain.tasks import count_caches; count_caches()"
+    with running_postgres("--fsync=off") as postgres:
+        monkeypatch.setenv("PGHOST", str(postgres.folder))
+        monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "django_plain.settings")
+        run(*django, "migrate", "--run-syncdb")
+        start(*django, "wiber_work")
+        assert run(*count_caches) == "1\n"
+        postgres.crash()
+        postgres.start()
+        assert run(*count_caches) == "1\n"
+        assert '"set_aside": 0' in run(*django, "wiber_outbox")
 
 
 @with_django

@@ -55,6 +55,7 @@ def shop(postgres: Postgres, node: Nodes, start: Start) -> Shop:
 def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
     url, queue = shop.url.replace("postgresql:", "postgresql+psycopg:"), shop.queue
     engine = sqlalchemy.create_engine(url)
+    orders, users = (sqlalchemy.Table(name, sqlalchemy.MetaData()) for name in ("orders", "users"))
     shop.nodes.kill()
 
     async def with_async_drivers() -> None:
@@ -63,6 +64,7 @@ def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
             await psycopg.AsyncConnection.connect(shop.url, cursor_factory=psycopg.AsyncRawCursor),
             await async_engine.connect(),
             AsyncSession(async_engine),
+            AsyncSession(binds={orders: async_engine}),
         ):
             await outbox.acreate_table(tx)
             with pytest.raises(TypeError, match="aenqueue"):
@@ -76,19 +78,21 @@ def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
 
     asyncio.run(with_async_drivers())
     unusual = psycopg.connect(shop.url, row_factory=dict_row, cursor_factory=psycopg.RawCursor)
-    for tx in unusual, engine.connect(), scoped_session(sessionmaker(engine)):
+    for tx in unusual, engine.connect(), scoped_session(sessionmaker(engine)), sessionmaker(binds={orders: engine})():
         queue.enqueue("rolled back", tx=tx)
         tx.rollback()
         queue.enqueue(b"\0\xff?%s", tx=tx)
         tx.commit()
         tx.close()
+    with pytest.raises(TypeError, match="2 databases.*bind_arguments"):
+        queue.enqueue("which", tx=sessionmaker(binds={orders: engine, users: sqlalchemy.create_engine(url)})())
     with pytest.raises(TypeError, match="not Engine"):
         queue.enqueue("no transaction", tx=engine)
     with pytest.raises(TypeError, match="tx"):
         queue.message("no row", tx=engine)
     with outbox.Relay(engine.connect, client=shop.client):
         shop.nodes.start()
-        assert shop.drained() == ["async"] * 3 + [b"\0\xff?%s"] * 3
+        assert shop.drained() == ["async"] * 4 + [b"\0\xff?%s"] * 4
 
 
 def test_a_task_in_sqlite_can_be_awaited_before_it_is_relayed(log_format: int, node: Nodes, tmp_path: Path) -> None:
@@ -328,3 +332,11 @@ def test_a_missing_right_is_reported_and_loses_no_row(shop: Shop, start: Start, 
     assert "forbidden" in relay.await_line("the jobs of wages wait")
     wait_for("the other rows", lambda: shop.status().waiting == 1)
     assert shop.stored() == ["mails", "mails"]
+
+
+def test_a_wrong_adapter_is_named_and_harms_no_row(shop: Shop) -> None:
+    shop.enqueue("job")
+    program = shop.relay("typescript", "wrong")
+    assert program.await_line("spans") == "0"
+    assert len(set(program.said("the outbox is not relayed: the outbox needs an adapter"))) == 4
+    assert shop.status().waiting == 1

@@ -118,7 +118,6 @@ def test_an_argument_is_json_and_is_rebuilt(hint: Any, value: Any, sent: Any, wi
         (Any, NOW, "needs an annotation"),
         (Any, [(1,)], "tuple arrives as list"),
         (dict, {1: 1}, "would arrive as str"),
-        (str | UUID, UUID(int=0), "would arrive as str"),
         (Model, Model(At=NOW, secret=pydantic.SecretStr("x")), "would arrive changed"),
         (pydantic.PositiveInt, -1, "greater than 0"),
         (threading.Thread, None, "cannot carry the type Thread"),

@@ -62,6 +62,14 @@ ASSIGNED = """
 plain = wiber.Worker(queue, lambda job: [plain.concurrency, plain.max_run])
 plain.concurrency = plain.max_run = 77
 """
+SECOND_QUEUE = """
+wiber.Queue(queue.name + "b", max_deliveries=1).task(run.function, name="run")
+"""
+SLOW_TASKS = """
+wiber.lease._STOP_SECONDS = 0.1
+queue.task(run.function, name="limited", max_run=1)
+queue.task(linger.function, name="awaiting", max_run=1)
+"""
 Work = Callable[..., Program]
 
 
@@ -107,6 +115,57 @@ def test_the_threads_of_a_job_beyond_max_run_end_with_its_child(queue: wiber.Que
     first = run(queue, "os.getpid()").result(PATIENCE)
     queue.enqueue(name="overrun")
     assert run(queue, "os.getpid()").result(PATIENCE) != first and is_gone(first)
+
+
+@pytest.mark.parametrize("places", ["--concurrency=4", "--processes=4"])
+def test_a_timeout_has_the_stack_of_its_handler(places: str, queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + SLOW_TASKS)
+    work(places)
+    codes = ["time.sleep(600)", "job.sleep(600)", *["ctypes.PyDLL(None).sleep(600)"] * ("processes" in places)]
+    for job in *queue.enqueue_many(({"code": code} for code in codes), name="limited"), queue.enqueue(name="awaiting"):
+        with pytest.raises(wiber.JobFailed, match=r"(?s)app.py.*(return eval|await asyncio.to_thread).*TimedOut"):
+            job.result(PATIENCE)
+
+
+def test_a_cancel_kills_the_child_only_if_it_asks_for_that(queue: wiber.Queue, work: Work) -> None:
+    worker, job = (
+        work("--processes=1"),
+        run(queue, "until(lambda: job.stopped) or time.sleep(2) or say('on') or time.sleep(600)"),
+    )
+    child = worker.await_line("start")
+    assert job.cancel()
+    worker.await_line("on")
+    assert job.cancel(kill=True)
+    assert run(queue, "1").result(PATIENCE) == 1 and is_gone(child)
+    assert (job.state(), worker.said("dead")) == ("cancelled", [])
+
+
+def test_busy_children_leave_other_queues_to_other_workers(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + SECOND_QUEUE)
+    busy, other = work("--processes=1"), wiber.Queue(queue.name + "b")
+    run(other, "1").result(PATIENCE)
+    run(queue, "say('busy') or until(lambda: os.path.exists('go'))")
+    busy.await_line("busy")
+    job = run(other, "'busy'")
+    with wiber.Worker(other, lambda job: job.attempt):
+        assert job.result(PATIENCE) == 1
+    assert (record := job.get()) and len(record["attempts"]) == 1
+    (tmp_path / "go").touch()
+    assert run(other, "2").result(PATIENCE) == 2
+
+
+def test_queues_take_turns_and_get_all_children_back(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + SECOND_QUEUE)
+    worker, other = work("--processes=2"), wiber.Queue(queue.name + "b")
+    queue.enqueue_many([{"code": "time.sleep(0.3)"}] * 1000, name="run")
+    worker.await_line("start")
+    for job in [run(other, f"say('other', {at}) or time.sleep(0.2)") for at in range(4)]:
+        job.result(PATIENCE)
+    assert sorted(worker.said("other")) == list("0123")
+    queue.cancel_matching(state="waiting")
+    for own, peer in "ab", "ba":
+        job = run(other, f"os.mkdir('{own}') or until(lambda: os.path.exists('{peer}'))")
+    job.result(PATIENCE)
 
 
 def test_another_worker_reports_a_job_that_has_died_with_its_worker(queue: wiber.Queue, work: Work) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import decimal
 import inspect
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -11,7 +12,7 @@ from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from . import middleware, sentry, threads, tracing
+from . import middleware, sentry, stacks, threads, tracing
 from .cluster import log
 from .errors import Defer, JobCancelled, TimedOut
 from .failure import sendable
@@ -43,7 +44,7 @@ class Running:
     """An attempt as its lease sees it."""
 
     #: Ends it by force, if it runs in a process.
-    kill: Callable[[], None] | None = None
+    kill: Callable[[], Awaitable[None]] | None = None
     context: Context | None = None
     #: Whether the event loop has yet to start the handler.
     awaits_loop = False
@@ -63,12 +64,15 @@ class Caller:
     ) -> None:
         self.worker, self.given_loop, self._in_thread = worker, loop, in_thread
         self._is_async, self._context = inspect.iscoroutinefunction(worker.handler), copy_context()
+        self._decimal = decimal.getcontext().copy()
         self.home = worker.queue.client._identity
 
     def fresh_context(self, job: Job, is_async: bool = False) -> Context:
         """As usual in Python, a thread begins with no variables, and a task with a copy of its starter's."""
         context = self._context.copy() if is_async else Context()
         context.run(CURRENT.set, job)
+        # A program sets its rounding once, at import. The object is mutable, so attempts must not share it.
+        context.run(decimal.setcontext, self._decimal.copy())
         sentry.fork_scopes(self._context, context)
         return context
 
@@ -108,6 +112,7 @@ class Caller:
             threads.POOLED.set(pooled := set[Future[Any]]())
             try:
                 if job and (task := asyncio.current_task()):
+                    job._read_stack = stacks.watcher(task)
                     job._notify = lambda: (
                         job.stopped and not loop.is_closed() and loop.call_soon_threadsafe(task.cancel)
                     )
@@ -131,6 +136,7 @@ class _Attempt(Running):
 
     def in_thread(self) -> None:
         job, value = self._job, None
+        job._read_stack = stacks.watcher()
         try:
             with tracing.consumer(job), ExitStack() as stack:
                 middleware.enter(stack, "attempt", job)
@@ -167,7 +173,7 @@ class _Attempt(Running):
             passage.warn_of_caught(None)
 
     def end(self, value: Any, error: BaseException | None) -> None:
-        self._job._has_ended, self._job._notify = True, lambda: None
+        self._job._has_ended, self._job._notify, self._job._read_stack = True, lambda: None, list
         ended = Ended(self._result(value)) if error is None else Ended(None, error, self.context)
         if passage := self._job._passage:
             threads.submit(self._close(passage, ended))

@@ -127,6 +127,8 @@ async def _serve(descriptor: int, callers: dict[tuple[str, int], Caller]) -> Non
                 job.stopping = stopping
                 if stopped:
                     job._stop(stopped)
+                if job._stack:
+                    writer.write(frame(("stack", job._stack)))
     if job and (not job._has_ended or (job._passage and job._passage.running)):
         # The parent has died, so the job already runs elsewhere.
         os.killpg(0, signal.SIGKILL)
@@ -142,10 +144,12 @@ def main(descriptor: int) -> None:
     os.set_inheritable(descriptor, False)
     os.set_blocking(descriptor, True)
     with open(descriptor, "rb", closefd=False) as link:
-        sys.argv, parent, load, wanted = pickle.loads(link.read(int.from_bytes(link.read(8), "big")))
+        sys.argv, parent, load, wanted, dumps = pickle.loads(link.read(int.from_bytes(link.read(8), "big")))
+    os.set_inheritable(dumps, False)
     end_with_parent(parent, signal.SIGKILL)
     workers = pickle.loads(load)()
     _leave_signals_to_parent()
+    faulthandler.register(signal.SIGVTALRM, dumps, chain=True)
     inbox: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
     callers = {name: Caller(worker, None, inbox.put) for name, worker in zip(names_of(workers), workers, strict=True)}
     if missing := set(wanted) - callers.keys():

@@ -106,7 +106,7 @@ class JobCrashed(WiberError):
 
 
 class UnknownTask(WiberError):
-    """The worker has no task with the job's name. The attempt has failed, and a newer worker may get the next one."""
+    """The worker does not know the job's name or arguments. The attempt fails, and a newer worker may get the next."""
 
 
 class Retry(Exception):
@@ -129,6 +129,9 @@ class Defer(Exception):
 
 class Reject(Exception):
     """Makes the job a dead letter now."""
+
+    #: It is false for a stored value that another version of the program may understand.
+    _is_final = True
 
 
 class InvalidData(Reject):

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from . import middleware, sentry, threads
+from . import middleware, sentry, stacks, threads
 from .cluster import Cluster, log
 from .errors import Defer, JobCrashed, Reject, Retry, WiberError
 from .finality import own_causes
@@ -46,7 +46,7 @@ class Failure(Exception):
 
 def _is_final(job: Job, error: BaseException) -> bool:
     if isinstance(error, Reject | Retry):
-        return isinstance(error, Reject)
+        return isinstance(error, Reject) and error._is_final
     if any(cause._is_final for cause in own_causes(error)):
         return True
     refused = [step for step in [*job._passage.refused.values()] if not step.is_skipped()] if job._passage else []
@@ -91,7 +91,7 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
     frames = ended.error.__traceback__
     while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
         frames = frames.tb_next
-    error = error.with_traceback(frames)
+    error = error.with_traceback(frames or stacks.traceback_of(job._stack or []))
     failure = Failure(
         sendable("".join(traceback.format_exception(error)).strip()),
         caller.worker._kind_of(job, error) or None,
@@ -100,7 +100,9 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
         next((cause._join for cause in own_causes(error) if cause._join), None),
     )
     context = ended.context.copy() if ended.context else caller.fresh_context(job)
-    if failure.rejects or job.is_last_attempt:
+    if job._passage and failure.join in job._passage.due_retries:
+        log.info("the retry of %s goes on with the children of %r", job._title, failure.join)
+    elif failure.rejects or job.is_last_attempt:
         await _report_death(caller, job, error, context)
     else:
         context.run(log.warning, "%s has failed in attempt %d", job._title, job.attempt, **_about(job, error))

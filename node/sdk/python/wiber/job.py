@@ -12,8 +12,9 @@ from .children import Children
 from .errors import Defer, Reject, Seconds, TimedOut, WiberError, WorkerStopped, seconds
 from .message import JOB_NAME, JobOptions, Message, Options, Record, printable
 from .passage import CURRENT, Passage
+from .stacks import Stack
 from .step_requests import Link
-from .steps import Join, Step, Wait, enclosing, note_stray
+from .steps import Join, Step, Wait, enclosing, listing, note_stray
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -39,6 +40,8 @@ class Job(Record):
     _finish: Batch | None = None
     #: For each step that has run and waits for room, the job's error if the attempt is stopped meanwhile.
     _unstored: dict[str, Reject] | None = None
+    #: Where the handler was when it timed out.
+    _stack: Stack | None = None
 
     def __init__(self, fields: dict[str, Any]) -> None:
         super().__init__(fields)
@@ -56,6 +59,7 @@ class Job(Record):
         self._signalled = threading.Event()
         #: Tells the handler's task or process that `stopping` or `stopped` has changed.
         self._notify: Callable[[], object] = lambda: None
+        self._read_stack: Callable[[], Stack] = list
         self._has_ended = self._is_of_task = False
 
     def check(self) -> None:
@@ -190,6 +194,8 @@ class Job(Record):
     def _add(self, message: Message) -> None:
         if step := enclosing(self):
             return step.add(message)
+        if join := listing(self):
+            return join.batch.add(message)
         self._add_to_finish(message)
         if self._passage:
             note_stray(self._passage, message)
@@ -210,6 +216,7 @@ class Job(Record):
 
     def _stop(self, reason: WiberError) -> None:
         if not self.stopped:
+            self._stack = self._read_stack() if isinstance(reason, TimedOut) else None
             self.stopped = reason
             self._signalled.set()
             self._notify()

@@ -11,7 +11,7 @@ from . import compat, refusals, threads
 from .attempt import Ended, Running
 from .cluster import Request, log
 from .connection import Connection
-from .contact import STALL_SECONDS
+from .contact import STALL_SECONDS, age_of, moment
 from .errors import (
     Defer,
     JobCancelled,
@@ -28,6 +28,7 @@ from .failure import Failure, delay_ms, report
 from .job import Job
 from .journal import Journal
 from .message import GROUP, Encoded, escaped, joined, line, needs_of
+from .notices import warn_once
 from .step_requests import StepRequest
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class Lease:
     #: The receipt of a delivery whose stored steps have not been read yet.
     unread_steps: str | None = None
     _journal: Journal | None = None
+    has_started = False
 
     def __init__(self, shift: Shift, job: Job, via: Connection) -> None:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
@@ -62,8 +64,9 @@ class Lease:
             job.is_last_attempt = job._fields["last"] = True
         #: It ends before any answer but a finish, because such an answer can bring the job back at once.
         self.takes_receipts = True
-        #: The second is the last time at which the job was surely this worker's.
-        self._taken = self._confirmed = threads.now()
+        self._taken = threads.now()
+        #: The last moment at which the job was surely this worker's.
+        self._confirmed = moment()
         self._extending: asyncio.Task[None] | None = None
         #: The handler's start, and the end of the wait for it, while it runs.
         self._running: tuple[float, asyncio.Future[None]] | None = None
@@ -83,12 +86,14 @@ class Lease:
 
     async def run(self, may_be_stale: bool) -> None:
         if may_be_stale:
-            self._confirmed = -math.inf
+            self._confirmed = -math.inf, -math.inf
         try:
             ended = await self._work()
             if self.job._passage and ended.error is not None:
                 self.job._passage.warn_of_strays()
-            if isinstance(self.exit, Sleeping):
+            if self._journal and self._journal.postponed:
+                await self._fall_asleep(self._journal)
+            elif isinstance(self.exit, Sleeping):
                 log.debug("%s sleeps", self._name)
             elif ended.error is not None:
                 answer = await report(self._shift.caller, self.job, ended)
@@ -103,6 +108,26 @@ class Lease:
             self._shift.forget(self)
             if self._extending:
                 self._extending.cancel()
+
+    @property
+    def is_answering(self) -> bool:
+        return self.has_started and not self._running
+
+    def withdraw(self) -> None:
+        """Drops a job that has not started, and that the cluster takes back without an answer."""
+        self.takes_receipts = False
+        self.task.cancel()
+        self._shift.forget(self)
+
+    async def _fall_asleep(self, journal: Journal) -> None:
+        """Ends a delivery that has outlasted its wait or join. If that is over by now, the job runs again."""
+        try:
+            await journal.sleep()
+        except WiberError as error:
+            log.info("%s cannot go to sleep: %s", self._name, error)
+        self.takes_receipts = False
+        if not self.exit:
+            await self._give_back(Defer(0))
 
     def end_grace(self) -> None:
         if self._running:
@@ -120,8 +145,8 @@ class Lease:
         """Asks the cluster if the job can have gone to another worker, on its way or while it waited for a place."""
         job, patience = self.job, STALL_SECONDS
         while not (self._stopping.is_set() or job.stopped):
-            receipt, asked = self.receipt, threads.now()
-            if asked - self._confirmed <= patience:
+            receipt, asked = self.receipt, moment()
+            if age_of(self._confirmed) <= patience:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
@@ -141,6 +166,7 @@ class Lease:
             async with self._shift.places:
                 if not (running := await self._start()):
                     return Ended(error=Defer(0))
+                self.has_started = True
                 await self._await_handler(running)
             ended = running.ended.result() if running.ended.done() else await self._abandon(running)
             if self.job._unstored and ended.error is None:
@@ -187,7 +213,7 @@ class Lease:
         job._has_ended = True
         if running.kill:
             log.warning("%s has not stopped, so its process is killed: %s", self._name, job.stopped)
-            running.kill()
+            await running.kill()
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
@@ -219,9 +245,25 @@ class Lease:
                     if isinstance(error, Refused) and error.code == "cancelled":
                         # Further extensions keep its key and its unique name until the handler has ended.
                         job._stop(JobCancelled("the job was cancelled"))
+                        await self._kill_if_asked()
                         continue
                     # The next pause gives a new delivery the time to arrive.
                     expired = receipt if refusals.ends_delivery(error, job.topic) else None
+
+    async def _kill_if_asked(self) -> None:
+        if not self._running:
+            return
+        try:
+            command = line("OUTLINE", self.job.topic, serial=2 * self.job.offset)
+            outline = (await self._cluster.ask(command, reads=True)).document
+        except WiberError as error:
+            return log.debug("cannot ask whether %s is to be killed: %s", self._name, error)
+        if not (self._running and outline and outline.get("kill_requested")):
+            return
+        if self._shift.pool:
+            asyncio.get_running_loop().call_later(_LAST_SECONDS, threads.settle, self._running[1], None)
+        else:
+            warn_once(f"a job of {self.job.topic} is cancelled, but only a worker with --processes can kill it")
 
     def _ending(self, result: Encoded | str | None, count: int) -> bytes:
         """Returns the command that ends the job, without the further messages that follow it."""

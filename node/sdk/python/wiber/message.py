@@ -8,7 +8,7 @@ import json
 import math
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timezone
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 GROUP = "workers"
 TYPE, RESULT_TTL, JOB_NAME = "content-type", "result-ttl-ms", "job-name"
+JOB_CALL = "job-call"
 MAX_BATCH = 1_000
 #: A content type and a body.
 Encoded = tuple[str, bytes]
@@ -157,6 +158,12 @@ class JobOptions(Options, total=False):
     commits. Default: the job is stored at once."""
 
 
+class CallData(dict[str, Any]):
+    """The arguments of a task as JSON, and the value of their header `job-call`."""
+
+    header = ""
+
+
 def encoded(data: Any, what: str) -> Encoded:
     if isinstance(data, bytes | bytearray | memoryview):
         return "application/octet-stream", bytes(data)
@@ -169,11 +176,21 @@ def encoded(data: Any, what: str) -> Encoded:
     return kind, text.encode()
 
 
+def _text_in(body: bytes) -> str:
+    """A node sends a large text with many control characters only in Base64. Other bytes have no text."""
+    try:
+        return body.decode()
+    except UnicodeDecodeError:
+        return ""
+
+
 def decoded(content_type: str | None, text: str | None, binary: str | None) -> Any:
     """Returns the value that a body stands for, and `None` without a body."""
     kind, body = (content_type or "").split(";")[0], text if binary is None else base64.b64decode(binary)
     if body is not None and kind.endswith("json"):
         return json.loads(body.encode() if isinstance(body, str) else body)
+    if isinstance(body, bytes) and (kind == "" or kind.startswith("text/")):
+        body = _text_in(body) or body
     if not isinstance(body, str):
         return body
     if not (kind == "" or kind.startswith("text/")):
@@ -228,6 +245,9 @@ def terms_of(options: JobOptions) -> bytes:
 class Message:
     """A message for a batch. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
 
+    #: Stores the job by the rules of `Queue.enqueue`, which is passing it through an overridden `Client.abatch`.
+    _enqueue: Callable[[], Any] | None = None
+
     @validating
     def __init__(self, topic: str, data: Any = None, **options: Unpack[Options]) -> None:
         refuse_others(options, Options.__optional_keys__, "a message")
@@ -277,6 +297,12 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
+    if isinstance(data, CallData):
+        # A handler may pass on the headers of its own job.
+        rest["headers"].pop(JOB_CALL, None)
+        if data.header:
+            rest["headers"][JOB_CALL] = data.header
+        data = dict(data)
     message = Message(queue, data, **rest)
     message.declaration, message.terms = declaration, terms_of(options) if options else b""
     message._given = options
@@ -305,7 +331,7 @@ class Record:
         self.key: str | None = fields.get("key")
         self.ends_key: bool = fields.get("ends_key", False)
         self.headers: dict[str, str] = fields.get("headers", {})
-        self.text: str = fields["text"]
+        self.text: str = fields["text"] or _text_in(base64.b64decode(fields.get("data", "")))
 
     @property
     def time(self) -> datetime:

@@ -5,12 +5,24 @@ import logging
 import re
 from typing import Any
 
-_SCALARS = frozenset((str, int, float, bool, type(None)))
+SCALARS = frozenset((str, int, float, bool, type(None)))
 
 
 @functools.lru_cache(maxsize=1024)
 def warn_once(text: str) -> None:
     logging.getLogger("wiber").warning("%s", text)
+
+
+def is_overridden(method: object) -> bool:
+    """Returns whether a subclass or a patch has replaced a method of this library."""
+    return not str(getattr(method, "__globals__", {}).get("__name__")).startswith(f"{__package__}.")
+
+
+def warn_of_results(topic: str) -> None:
+    """Warns the reader of a whole topic in which version 0.2.0 has stored all results of a queue."""
+    if str(topic).startswith("results."):
+        advice = "await each result by its job's id, or let the handler publish it to another topic"
+        warn_once(f"if {topic} belongs to a queue, it lacks the results of its jobs from log format 5 on; {advice}")
 
 
 def change_in(value: Any) -> str | None:
@@ -25,7 +37,7 @@ def change_in(value: Any) -> str | None:
                 if type(key) is not str:
                     return f"a key of type {type(key).__name__} arrives as str"
             pending += part.values()
-        elif kind not in _SCALARS:
+        elif kind not in SCALARS:
             arrives = next((base for base in (str, int, float, dict) if isinstance(part, base)), list)
             return f"a value of type {kind.__name__} arrives as {arrives.__name__}"
     return None

@@ -17,12 +17,13 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from . import threads
+from . import stacks, threads
 from .attempt import Ended, Running
 from .cluster import log
 from .errors import JobCrashed, JobLost, TimedOut, WiberError
 from .job import Job
 from .step_requests import StepRequest
+from .turns import Turns
 from .worker import Worker
 
 if TYPE_CHECKING:
@@ -70,13 +71,18 @@ class _Child:
 
     def __init__(self) -> None:
         self.socket, theirs = socket.socketpair()
-        with theirs:
+        self._dumps, their_dumps = socket.socketpair()
+        self.dump_descriptor = their_dumps.fileno()
+        with theirs, their_dumps:
             # The flags of this interpreter, as `multiprocessing` passes them on.
             flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
             command = [sys.executable, *flags, "-c", _BOOT, str(theirs.fileno()), *map(str, sys.path)]
             # In a session of its own, it gets no Ctrl-C, and can be killed together with what it has started.
             self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()], start_new_session=True
+                command,
+                stdin=subprocess.DEVNULL,
+                pass_fds=[theirs.fileno(), self.dump_descriptor],
+                start_new_session=True,
             )
         self.work: tuple[Job, Running] | None = None
 
@@ -86,8 +92,11 @@ class _Child:
 
     async def answer(self) -> Any:
         """Serves the requests of the job's steps, and returns the message that ends its attempt."""
-        while (message := await receive(self.reader)) and message[0] == "step":
-            threads.spawn(self._serve(self.work[0] if self.work else None, *message[1:]))
+        while (message := await receive(self.reader)) and message[0] in ("step", "stack"):
+            if message[0] == "step":
+                threads.spawn(self._serve(self.work[0] if self.work else None, *message[1:]))
+            elif self.work:
+                self.work[0]._stack = message[1]
         return message
 
     async def _serve(self, job: Job | None, number: int, request: StepRequest) -> None:
@@ -109,6 +118,14 @@ class _Child:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
 
+    async def kill_job(self) -> None:
+        """A child whose interpreter is blocked has not sent its stack. At this signal, it writes a dump and ends."""
+        if self.work and isinstance(self.work[0].stopped, TimedOut) and not self.work[0]._stack:
+            self.process.send_signal(signal.SIGVTALRM)
+            self.writer.close()
+            await threads.first_of(self.exited(0.01), asyncio.sleep(_EXIT_SECONDS))
+        self.kill()
+
     async def end(self) -> str:
         """Lets the child exit, and returns how it has ended."""
         self.writer.close()
@@ -117,6 +134,10 @@ class _Child:
         if status is None or self.work:
             self.kill()
             await self.exited(0.01)
+        with self._dumps, contextlib.suppress(BlockingIOError):
+            self._dumps.setblocking(False)
+            if self.work and not self.work[0]._stack:
+                self.work[0]._stack = stacks.in_dump(self._dumps.recv(1 << 20))
         return f"the process {self.process.pid} {'has stopped answering' if status is None else cause_of(status)}"
 
 
@@ -132,6 +153,8 @@ class Pool:
         self._idle: list[_Child] = []
         #: The jobs that wait for a child, the oldest first. The workers' concurrency bounds them.
         self._turn, self._has_idle, self._closing = asyncio.Lock(), asyncio.Event(), asyncio.Event()
+        self._waiting = 0
+        self.turns = Turns(lambda: len(self._idle) - self._waiting) if len(workers) > 1 else None
         self._slots: list[asyncio.Task[None]] = []
 
     def __enter__(self) -> Self:
@@ -155,14 +178,18 @@ class Pool:
         self, worker: Worker, job: Job, stopping: asyncio.Event, may_start: Callable[[], Awaitable[bool]]
     ) -> Running | None:
         """Starts the job in the next idle child, if it still `may_start` by then."""
-        async with self._turn:
-            while (is_wanted := await may_start()) and not self._idle:
-                self._has_idle.clear()
-                await threads.first_of(self._has_idle.wait(), stopping.wait())
+        self._waiting += 1
+        try:
+            async with self._turn:
+                while (is_wanted := await may_start()) and not self._idle:
+                    self._has_idle.clear()
+                    await threads.first_of(self._has_idle.wait(), stopping.wait())
+        finally:
+            self._waiting -= 1
         if not is_wanted:
             return None
         child, running = self._idle.pop(0), Running()
-        child.work, running.kill = (job, running), child.kill
+        child.work, running.kill = (job, running), child.kill_job
         child.send("job", self._names[worker], job._fields, job._limits)
         job._notify = lambda: None if running.ended.done() else child.send("signal", job.stopping, job.stopped)
         return running
@@ -191,7 +218,7 @@ class Pool:
                 await self._serve(child)
 
         child.reader, child.writer = await asyncio.open_connection(sock=child.socket)
-        child.send(*self._setup)
+        child.send(*self._setup, child.dump_descriptor)
         try:
             # A process that the child has forked can keep the socket open.
             await threads.first_of(serve(), child.exited(_POLL_SECONDS), self._closing.wait())
@@ -213,12 +240,14 @@ class Pool:
         while not child.writer.is_closing():
             self._idle.append(child)
             self._has_idle.set()
+            if self.turns:
+                self.turns.note_free_child()
             if not ((answer := await child.answer()) and child.work):
                 return
             (job, running), child.work, count = child.work, None, count + 1
             ended, job._finish, size = answer
             threads.settle(running.ended, ended)
-            # A cancelled handler may have left a thread, such as that of `asyncio.to_thread`.
+            # A stopped handler may have left a thread, such as that of `asyncio.to_thread`.
             has_overrun = isinstance(job.stopped, TimedOut)
             if has_overrun or count == self._max_jobs or (self._max_bytes and size > self._max_bytes):
                 return log.info(

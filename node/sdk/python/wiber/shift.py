@@ -22,6 +22,7 @@ from .job import Job
 from .lease import Lease
 from .message import GROUP, MAX_BATCH, RESULT_TTL, escaped, line, ms
 from .schedules import Schedules
+from .turns import Seat
 
 if TYPE_CHECKING:
     from .processes import Pool
@@ -59,7 +60,7 @@ class Shift:
         #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
         self._max_deliveries: int | None = None
         self._limits = Limits()
-        self._must_rejoin = False
+        self._must_rejoin = self._has_rested = False
         #: The newest lease of each job.
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
@@ -171,7 +172,7 @@ class Shift:
                 if self.crons:
                     await self._schedule()
                 await self._learn_limit()
-                await cluster.retry(functools.partial(self._be_member, cluster.id))
+                await cluster.retry(functools.partial(self._take_turns, cluster.id))
                 problem, denied_since = "", None
             except WiberError as error:
                 denied_since = (denied_since or threads.now()) if isinstance(error, Denied) else None
@@ -209,9 +210,23 @@ class Shift:
                 raise
             log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
 
-    async def _be_member(self, prepared: str) -> None:
+    async def _take_turns(self, prepared: str) -> None:
+        """The worker counts as joined while it rests, and while it joins for its next turn."""
+        try:
+            await self._be_member(prepared, False)
+            while self._has_rested:
+                try:
+                    await self._be_member(prepared, True)
+                except NodeFailed as failure:
+                    log.info("the worker of %s has lost its node: %s", self.name, failure)
+        finally:
+            self.is_joined = False
+
+    async def _be_member(self, prepared: str, has_turn: bool) -> None:
         """Joins at one node of the cluster that is `prepared`, and returns when that is lost."""
         cluster, worker, last_receipt = self.cluster, self.worker, None
+        self._has_rested, turns = False, self.pool.turns if self.pool else None
+        seat: Seat | None = None
         connection, is_member = await cluster.open(), True
         if connection.cluster != prepared:
             return connection.close()
@@ -225,7 +240,10 @@ class Shift:
                 contact.confirm()
                 if self._max_deliveries and self.cluster.is_older:
                     fields.setdefault("last", fields["delivery"] >= self._max_deliveries)
-                self._take(Job(fields), connection, contact.has_stalled())
+                lease = self._take(Job(fields), connection, contact.has_stalled())
+                if turns and seat:
+                    seat.add(lease)
+                    turns.review_in()
             elif text.startswith("ENDED "):
                 if text.split()[2] == "no_group":
                     cluster.declarations.forget_queue(worker.queue._declaration)
@@ -233,13 +251,24 @@ class Shift:
             elif text.startswith("SKIPPED "):
                 log.warning("the jobs %s to %s of %s were deleted before they ran", *text.split()[3:5], self.name)
 
-        work = line("WORK", self.name, GROUP, max_in_flight=worker.concurrency)
+        def rest(after: str | None) -> None:
+            nonlocal is_member, last_receipt
+            is_member, last_receipt = False, after
+            connection.send(line("STOP", self.name, GROUP, after=after))
+
         hold = line("HOLD", self.name, GROUP, **{"for": ms(self.longest_run)})
         self._must_rejoin = False
         try:
             await cluster.revoke_lost(connection)
             if welcome := await connection.ask_if_known(self.introduction):
                 self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
+            limit = worker.concurrency
+            if turns and welcome:
+                # Each lane can have a rate of its own.
+                has_rate = any(map((await self._settings()).get, ("rate", "lane_rate", "lanes")))
+                limit = turns.limit(limit, len(self.running)) if has_turn else limit
+                seat = Seat(self.running, worker.concurrency, limit, has_rate, rest)
+            work = line("WORK", self.name, GROUP, max_in_flight=limit)
             # The end of this connection counts as a crash, so it stays until `_leave` has ended.
             connection.on_push, connection.closes_when_silent = take, False
             try:
@@ -249,19 +278,28 @@ class Shift:
                 raise
             contact.confirm()
             self.has_joined = self.is_joined = True
-            log.info("the worker of %s has joined at %s", self.name, connection.address)
+            if not has_turn:
+                log.info("the worker of %s has joined at %s", self.name, connection.address)
+            ends: list[asyncio.Future[Any]] = [connection.closed]
+            if turns and seat:
+                turns.enter(seat)
+                ends.append(seat.has_turn)
             deaths = threads.spawn(self._follow_deaths())
             try:
                 while not self._must_rejoin:
-                    await asyncio.wait([connection.closed], timeout=_PING_SECONDS)
+                    await asyncio.wait(ends, timeout=_PING_SECONDS, return_when=asyncio.FIRST_COMPLETED)
                     contact.has_stalled()
                     await _unless_silent(connection, b"PING\n")
+                    if seat and seat.has_turn.done():
+                        self._must_rejoin = self._has_rested = True
             except NodeFailed as failure:
                 log.info("the worker of %s has lost its node: %s", self.name, failure)
             finally:
                 deaths.cancel()
         finally:
-            is_member = self.is_joined = False
+            is_member = False
+            if turns and seat:
+                turns.leave(seat)
             if not (self.stopping.is_set() or self._must_rejoin):
                 cluster.avoid(connection.address)
             self._keep(leaving := threads.spawn(self._leave(connection, last_receipt)))
@@ -278,7 +316,7 @@ class Shift:
                 list[asyncio.Future[Any]]([connection.closed, *connection.leases]), return_when=asyncio.FIRST_COMPLETED
             )
 
-    def _take(self, job: Job, connection: Connection, may_be_stale: bool) -> None:
+    def _take(self, job: Job, connection: Connection, may_be_stale: bool) -> Lease:
         name = job.offset, job.id
         lease = self.leases.get(name)
         if lease and lease.takes_receipts:
@@ -294,6 +332,7 @@ class Shift:
         if not self.watch:
             delay = min(_WATCH_SECONDS, job._fields["ack_timeout_ms"] / 3000, lease.max_run)
             self.watch = asyncio.get_running_loop().call_later(delay, self._watch_leases)
+        return lease
 
     def _watch_leases(self) -> None:
         self.watch = None

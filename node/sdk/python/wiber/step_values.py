@@ -11,9 +11,10 @@ from collections import abc
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from .codec import Codec, Misfit, OtherVersion, dump_without_notes
 from .errors import InvalidData
 from .message import Encoded, decoded, encoded
-from .values import Codec, Compiler, Misfit
+from .values import Compiler
 
 _AS_IS = Codec(lambda value: value, lambda value: value)
 _PLAIN = (str, bytes, bytearray, memoryview, int, float, bool, type(None))
@@ -51,7 +52,7 @@ def codec_for(what: str, hint: Any, function: Callable[..., object] | None = Non
 
 def dump(what: str, codec: Codec, value: Any) -> Encoded:
     try:
-        return encoded(codec.dump(value), "the value of a step")
+        return encoded(dump_without_notes("the value of a step", codec, value), "the value of a step")
     except (Misfit, TypeError, ValueError, RecursionError) as error:
         advice = "return JSON, such as an id, or name the type by the function's annotation or by returns="
         raise InvalidData(f"{what} has run, but its value cannot be stored: {error}; {advice}") from None
@@ -65,7 +66,7 @@ def dump_by_class(what: str, value: Any) -> Encoded:
             return {key: plain(item) for key, item in part.items()}
         if type(part) in (list, tuple):
             return list(map(plain, part))
-        return part if isinstance(part, _PLAIN) else codec_for(what, type(part)).dump(part)
+        return part if isinstance(part, _PLAIN) else dump_without_notes(what, codec_for(what, type(part)), part)
 
     try:
         return encoded(plain(value), what)
@@ -90,4 +91,6 @@ def load(what: str, codec: Codec, step: Mapping[str, Any], empty: object = None)
     try:
         return codec.load(empty if (value := value_of(step)) is None else value)
     except (Misfit, ValueError, RecursionError) as error:
-        raise InvalidData(f"the stored value of {what} does not fit its type: {error}") from None
+        invalid = InvalidData(f"the stored value of {what} does not fit its type: {error}")
+        invalid._is_final = not isinstance(error, OtherVersion)
+        raise invalid from None

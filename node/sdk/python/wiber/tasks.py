@@ -11,15 +11,18 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, TypeVar, overload
 
+from . import calls
 from .children import RESULT_LOADERS
 from .cluster import log
-from .errors import InvalidData, ResultMissing, Seconds, seconds
+from .codec import Codec, Misfit, OtherVersion, dump_without_notes
+from .errors import InvalidData, ResultMissing, Seconds, UnknownTask, seconds
 from .finality import validating
 from .handle import JobHandle
 from .job import Job
-from .message import JobOptions, label, refuse_others, terms_of, word
+from .message import JOB_CALL, JobOptions, label, refuse_others, terms_of, word
 from .middleware import OnDead, checked_hook, signature_of
-from .values import Codec, Compiler, Misfit, record
+from .notices import warn_once
+from .values import Compiler, record
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -109,6 +112,9 @@ class Task(TaskCall[P, T]):
         self._is_async, self._signature = inspect.iscoroutinefunction(function), signature_of(function)
         parameters = self._signature.parameters.values()
         self._takes_names = all(of.kind in (of.POSITIONAL_OR_KEYWORD, of.KEYWORD_ONLY) for of in parameters)
+        self._positional = [of.name for of in parameters if of.kind <= of.POSITIONAL_OR_KEYWORD]
+        #: Only a decorator can see whether an argument was a keyword.
+        self._is_decorated = hasattr(function, "__wrapped__") or hasattr(function, "__signature__")
         self._required = [
             of.name
             for of in parameters
@@ -140,7 +146,7 @@ class Task(TaskCall[P, T]):
     @functools.cached_property
     def _codecs(self) -> tuple[Codec, Codec]:
         """Those of the arguments and the result. They are made late, because annotations may name later classes."""
-        compiler, fields = Compiler(), {}
+        compiler, fields = Compiler(has_notes=True), {}
         try:
             hints = typing.get_type_hints(self.function, include_extras=True)
             for name, of in self._signature.parameters.items():
@@ -154,38 +160,50 @@ class Task(TaskCall[P, T]):
                 elif of.default is None:
                     hint = typing.Optional[hint]  # noqa: UP045 - Not every annotation has `|`.
                 fields[name] = compiler.codec(hint)
-            return record(fields, self._required), compiler.codec(hints.get("return", Any))
+            return record(fields, self._required), Compiler().codec(hints.get("return", Any))
         except NameError as error:
             advice = "define or import it at the top level of its module, and not under TYPE_CHECKING"
             raise TypeError(f"the task {self.name} needs its annotations, but the {error}; {advice}") from None
         except TypeError as error:
-            raise TypeError(f"the task {self.name}: {error}") from None
+            raise TypeError(f"the task {self.name}: {error}{self._advice}") from None
+
+    @property
+    def _advice(self) -> str:
+        return "; if its decorator adds or takes arguments, call it from a plain task" if self._is_decorated else ""
 
     @validating
     def _data(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        dump = self._codecs[0].dump
+        codec, keywords = self._codecs[0], list(kwargs) if self._is_decorated else None
         try:
-            return dump(self._signature.bind(*args, **kwargs).arguments)
+            # `bind` is slow, and the codec finds missing arguments, too.
+            if kwargs or len(args) != len(self._positional):
+                return calls.dump(self.name, codec, self._signature.bind(*args, **kwargs).arguments, keywords)
+            return calls.dump(self.name, codec, dict(zip(self._positional, args, strict=True)), keywords)
         except (Misfit, TypeError) as error:
             options = (kwargs.keys() & JobOptions.__optional_keys__) - {"name", *self._signature.parameters}
             advice = f"; for an option of the job, write task.options({min(options)}=…).enqueue(…)" if options else ""
-            raise TypeError(f"the arguments do not fit the task {self.name}: {error}{advice}") from None
+            raise TypeError(f"the arguments do not fit the task {self.name}: {error}{advice or self._advice}") from None
 
     def _run(self, job: Job) -> Any:
         function: Callable[..., Any] = self.function
         try:
-            arguments = self._codecs[0].load({} if job.text in ("", "null") else job.data)
+            data = {} if job.text in ("", "null") else job.data
+            arguments, keywords = calls.load(self.name, self._codecs[0], data, job.headers.get(JOB_CALL))
+        except OtherVersion as error:
+            raise UnknownTask(f"the data does not fit this worker's version of the task {self.name}: {error}") from None
         except (Misfit, ValueError, RecursionError) as error:
             raise InvalidData(f"the data does not fit the task {self.name}: {error}") from None
-        if self._takes_names:
+        if keywords is None and self._takes_names:
+            if self._is_decorated and arguments:
+                cause = "a job does not say how it was called; a decorator that reads `args` must read `kwargs`, too"
+                warn_once(f"the decorator of the task {self.name} gets all arguments as keywords, because {cause}")
             return function(**arguments)
-        bound = inspect.BoundArguments(self._signature, arguments)
-        bound.apply_defaults()
-        return function(*bound.args, **bound.kwargs)
+        args, kwargs = calls.spread(self._signature, arguments, keywords)
+        return function(*args, **kwargs)
 
     def _dump_result(self, value: Any) -> Any:
         try:
-            return self._codecs[1].dump(value)
+            return dump_without_notes(f"the result of the task {self.name}", self._codecs[1], value)
         except Misfit as misfit:
             raise TypeError(f"the result does not fit the task {self.name}: {misfit}") from None
 

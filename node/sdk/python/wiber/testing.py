@@ -18,13 +18,14 @@ from dataclasses import dataclass, field
 from typing import Any, NoReturn, cast
 from unittest import mock
 
+from . import calls
 from . import client as clients
 from . import cluster as clusters
 from .access import Access
 from .client import VARIABLES, Client, default_client
 from .errors import JobCancelled, JobLost, Reject, WiberError
 from .job import CURRENT, Job
-from .message import JOB_NAME, TYPE, Message, decoded, encoded, new_id, type_of
+from .message import JOB_CALL, JOB_NAME, TYPE, CallData, Message, decoded, encoded, new_id, type_of
 from .step_requests import Find, ReadChildren, Report, StepRequest, Write
 from .step_values import document_of, dump_by_class, value_of
 from .tasks import Task
@@ -84,7 +85,8 @@ class Captured(list[Enqueued]):
 
     def of(self, task: Task[..., Any]) -> list[dict[str, Any]]:
         """Returns the arguments of each job of this task, by name, as the function would get them."""
-        return [task._codecs[0].load(job.data) for job in self if (job.queue, job.name) == (task.queue.name, task.name)]
+        own = [job.data for job in self if (job.queue, job.name) == (task.queue.name, task.name)]
+        return [calls.load(task.name, task._codecs[0], data, getattr(data, "header", None))[0] for data in own]
 
     def _drop(self, entry: Enqueued) -> None:
         self[:] = [other for other in self if other is not entry]
@@ -92,6 +94,9 @@ class Captured(list[Enqueued]):
     def _add(self, message: Message) -> None:
         body = _body_fields(message.body)
         data = decoded(type_of(message.headers), body["text"], body.get("data"))
+        if JOB_CALL in message.headers and isinstance(data, dict):
+            data = CallData(data)
+            data.header = message.headers[JOB_CALL]
         options = {name: value for name, value in message._given.items() if name != "name"}
         self.append(Enqueued(message.topic, message.headers.get(JOB_NAME), data, options))
 

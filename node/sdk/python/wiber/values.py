@@ -9,67 +9,28 @@ from __future__ import annotations
 import base64
 import contextlib
 import dataclasses
-import importlib
 import json
 import math
+import re
 import types
 import typing
+import zoneinfo
 from collections import abc
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, EnumMeta
 from pathlib import PurePath
-from typing import Any, NamedTuple
+from typing import Any
 from uuid import UUID
 
-from .notices import change_in
+from .classes import of_fields, of_pydantic
+from .codec import AS_IS, Codec, Convert, Misfit, Notes, OtherVersion, built, changes, doubt, expect, note, noted, part
+from .notices import change_in, warn_once
 
-Convert = Callable[[Any], Any]
 _LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _SETS = (set, frozenset, abc.Set, abc.MutableSet)
-
-
-class Misfit(Exception):
-    """A value does not fit its annotation."""
-
-    path = ""
-
-    def __str__(self) -> str:
-        return f"{self.path.lstrip('.') or 'the value'} {self.args[0]}"
-
-
-class Codec(NamedTuple):
-    dump: Convert
-    load: Convert
-
-
-def _expect(value: Any, *kinds: type) -> Any:
-    if not isinstance(value, kinds) or (isinstance(value, bool) and bool not in kinds):
-        raise Misfit(f"must be {kinds[0].__name__}, not {type(value).__name__}")
-    return value
-
-
-def _exactly(value: Any, kind: type) -> Any:
-    """An object of a subclass would lose its class and its further fields."""
-    if value.__class__ is not kind:
-        raise Misfit(f"must be {kind.__name__}, not {type(value).__name__}")
-    return value
-
-
-def _at(place: str | int, convert: Convert, value: Any) -> Any:
-    try:
-        return convert(value)
-    except Misfit as misfit:
-        misfit.path = (f"[{place}]" if isinstance(place, int) else f".{place}") + misfit.path
-        raise
-
-
-def _built(kind: type, build: Convert, value: Any) -> Any:
-    try:
-        return build(value)
-    except (ValueError, TypeError, ArithmeticError, AssertionError) as error:
-        raise Misfit(f"is no valid {kind.__name__} ({type(error).__name__})") from None
+_COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 
 
 def _plain(value: Any) -> Any:
@@ -85,30 +46,60 @@ def _plain(value: Any) -> Any:
 
 
 def _float(value: Any) -> float:
-    if not math.isfinite(number := _built(float, float, _expect(value, float, int))):
+    if type(value) is float and math.isfinite(value):
+        return value
+    if not math.isfinite(number := built(float, float, expect(value, float, int))):
         raise Misfit("must be finite, because JSON has no other numbers")
     return float(number)
 
 
-def _scalar(kind: type) -> Codec:
-    def convert(value: Any) -> Any:
-        return value if type(value) is kind else json.loads(json.dumps(_expect(value, kind)))
+def _dump_float(value: Any) -> float:
+    if type(value) is float and math.isfinite(value):
+        return value
+    if (number := _float(value)) == value and type(value) is int:
+        note("int", True)
+    else:
+        doubt()
+    return number
 
-    return Codec(convert, convert)
+
+def _dump_timedelta(value: Any) -> Any:
+    # From about 270 years on, a float has no room for the microseconds.
+    doubt(type(expect(value, timedelta)) is not timedelta or abs(value.days) > 50_000)
+    return value.total_seconds()
 
 
 def _text(kind: type, write: Convert, read: Convert) -> Codec:
-    return Codec(lambda value: write(_expect(value, kind)), lambda text: _built(kind, read, _expect(text, str)))
+    def dump(value: Any) -> Any:
+        doubt(type(value) is not kind)
+        return write(expect(value, kind))
+
+    return Codec(dump, lambda text: built(kind, read, expect(text, str)))
 
 
 def _moment(kind: Any) -> Codec:
     def write(value: Any) -> Any:
         if isinstance(value, datetime) and not issubclass(kind, datetime):
             raise Misfit("must be date, not datetime")
+        if zone := getattr(getattr(value, "tzinfo", None), "key", None):
+            note("zone", zone)
+        if getattr(value, "fold", 0):
+            note("fold", 1)
         return value.isoformat()
 
-    # Python 3.10 does not read the Z that JavaScript writes.
-    return _text(kind, write, lambda text: kind.fromisoformat(text.replace("Z", "+00:00")))
+    def read(text: str) -> Any:
+        # Python 3.10 does not read the Z that JavaScript writes.
+        value = kind.fromisoformat(text.replace("Z", "+00:00"))
+        value = value.replace(fold=1) if noted("fold") else value
+        if not (zone := noted("zone")):
+            return value
+        with contextlib.suppress(zoneinfo.ZoneInfoNotFoundError):
+            if (local := value.replace(tzinfo=zoneinfo.ZoneInfo(zone))).utcoffset() == value.utcoffset():
+                return local
+        warn_once(f"a time in {zone!r:.80} arrives with a fixed offset; give the worker its producer's tzdata")
+        return value
+
+    return _text(kind, write, read)
 
 
 def _literal(choices: tuple[Any, ...]) -> Codec:
@@ -118,42 +109,54 @@ def _literal(choices: tuple[Any, ...]) -> Codec:
         for source, target in zip(sources, targets, strict=True):
             if type(value) is type(source) and value == source:
                 return target
-        raise Misfit(f"must be one of {list(sources)}")
+        raise OtherVersion(f"must be one of {list(sources)}")
 
     return Codec(lambda value: convert(value, choices, sent), lambda value: convert(value, sent, choices))
 
 
-def _union(members: list[Codec]) -> Codec:
-    dumps, loads = zip(*members, strict=True)
+def _union(members: dict[str, Codec], has_notes: bool) -> Codec:
+    """If two members look alike in JSON, a note names the right one. Without notes, an object around the value does."""
 
-    def fitting(converts: tuple[Convert, ...], value: Any) -> dict[int, Any]:
+    def fitting(convert: Convert) -> dict[str, Any]:
         found, misfits = {}, []
-        for at, convert in enumerate(converts):
+        for name, member in members.items():
             try:
-                found[at] = convert(value)
+                found[name] = convert(member)
             except Misfit as misfit:
-                misfits.append(str(misfit))
+                misfits.append(misfit.with_traceback(None))
         if not found:
-            raise Misfit(f"fits no type of its union: {'; '.join(misfits)}")
+            kind = OtherVersion if OtherVersion in map(type, misfits) else Misfit
+            raise kind(f"fits no type of its union: {'; '.join(map(str, misfits))}")
         return found
 
-    def choose(sent: Any) -> tuple[int, Any]:
+    def choose(sent: Any) -> tuple[str, Any]:
         """Prefers a member that loses nothing: a model may ignore fields, and `datetime` also reads a date."""
-        found = list(fitting(loads, sent).items())
-        for at, value in found if len(found) > 1 else ():
+        found = list(fitting(lambda member: member.load(sent)).items())
+        for name, value in found if len(found) > 1 else ():
             with contextlib.suppress(Misfit):
-                if dumps[at](value) == sent:
-                    return at, value
+                if Notes().run(members[name].dump, value) == sent:
+                    return name, value
         return found[0]
 
     def dump(value: Any) -> Any:
-        found = fitting(dumps, value)
-        at, read = choose(sent := found[min(found)])
-        if at not in found:
-            raise Misfit(f"would arrive as {type(read).__name__}, which comes first in its union and looks the same")
+        found = fitting(lambda member: (notes := Notes(), notes.run(member.dump, value)))
+        name = min(found, key=lambda name: found[name][0].is_doubtful)
+        notes, sent = found[name]
+        notes.adopt()
+        chosen, read = Notes(notes.found if has_notes else None).run(choose, sent)
+        if chosen not in found and not has_notes:
+            return {"$type": name, "value": sent}
+        if chosen != name and any(changes(value, read)):
+            note("type", name)
         return sent
 
-    return Codec(dump, lambda value: choose(value)[1])
+    def load(sent: Any) -> Any:
+        name = noted("type")
+        if not has_notes and type(sent) is dict and list(sent) == ["$type", "value"] and sent["$type"] in [*members]:
+            name, sent = sent.values()
+        return members[name].load(sent) if name in members else choose(sent)[1]
+
+    return Codec(dump, load)
 
 
 def _optional(codec: Codec) -> Codec:
@@ -167,25 +170,35 @@ def _collection(kind: type, build: type, item: Codec) -> Codec:
     def dump(items: Any) -> list[Any]:
         # These are iterable, but would arrive in pieces.
         expected = build if isinstance(items, str | bytes | Mapping) else kind
-        sent = [_at(at, item.dump, value) for at, value in enumerate(_expect(items, expected))]
-        # The order of a set differs between processes, but a repeated job or child must have the same bytes.
-        return sorted(sent, key=json.dumps) if isinstance(items, set | frozenset) else sent
+        if (given := type(expect(items, expected))) in _COLLECTIONS.values() and given is not build:
+            note("collection", given.__name__)
+        else:
+            doubt(given is not build)
+        if isinstance(items, set | frozenset):
+            # The order of a set differs between processes, but a repeated job or child must have the same bytes.
+            items = Notes().run(
+                lambda of: sorted(of, key=lambda one: json.dumps(part("<item>", item.dump, one))), items
+            )
+        return [part(at, item.dump, value) for at, value in enumerate(items)]
 
-    return Codec(
-        dump,
-        lambda items: build(_at(at, item.load, value) for at, value in enumerate(_expect(items, list))),
-    )
+    def load(items: Any) -> Any:
+        given = _COLLECTIONS.get(noted("collection"), build)
+        values = [part(at, item.load, value) for at, value in enumerate(expect(items, list))]
+        return (given if issubclass(given, kind) else build)(values)
+
+    return Codec(dump, load)
 
 
 def _tuple(items: list[Codec]) -> Codec:
     def convert(values: Any, converts: list[Convert]) -> list[Any]:
+        doubt(type(values) not in (tuple, list))
         if len(values) != len(items):
             raise Misfit(f"must have {len(items)} items, not {len(values)}")
-        return [_at(at, converts[at], value) for at, value in enumerate(values)]
+        return [part(at, converts[at], value) for at, value in enumerate(values)]
 
     return Codec(
-        lambda values: convert(_expect(values, tuple), [item.dump for item in items]),
-        lambda values: tuple(convert(_expect(values, list), [item.load for item in items])),
+        lambda values: convert(expect(values, tuple), [item.dump for item in items]),
+        lambda values: tuple(convert(expect(values, list), [item.load for item in items])),
     )
 
 
@@ -206,11 +219,20 @@ def _mapping(key: Codec, item: Codec) -> Codec:
         return text
 
     def both(of_key: Convert, of_item: Convert) -> Convert:
-        return lambda items: {
-            _at("<key>", of_key, name): _at("<value>", of_item, value)
-            for name, value in _expect(items, dict, Mapping).items()
-        }
+        def convert(items: Any) -> dict[Any, Any]:
+            converted = {
+                part("<key>", of_key, name, at): part("<value>", of_item, value, at)
+                for at, (name, value) in enumerate(expect(items, dict, Mapping).items())
+            }
+            if of_key is dump_key and len(converted) < len(items):
+                raise Misfit("has two keys that look the same in JSON")
+            doubt(type(items) is not dict)
+            return converted
 
+        return convert
+
+    if key.dump is AS_IS[str]:
+        return Codec(both(key.dump, item.dump), both(key.load, item.load))
     return Codec(both(dump_key, item.dump), both(load_key, item.load))
 
 
@@ -219,53 +241,27 @@ def record(fields: Mapping[str, Codec], required: Collection[str]) -> Codec:
 
     def both(converts: dict[str, Convert]) -> Convert:
         def convert(values: Any) -> dict[str, Any]:
-            if _expect(values, dict).keys() != converts.keys():
+            if expect(values, dict).keys() != converts.keys():
                 if missing := [name for name in required if name not in values]:
-                    raise Misfit(f"lacks {', '.join(missing)}")
+                    raise OtherVersion(f"lacks {', '.join(missing)}")
                 if unknown := values.keys() - converts.keys():
-                    raise Misfit(f"has the unknown field {unknown.pop()!r:.80}")
-            return {name: _at(name, converts[name], value) for name, value in values.items()}
+                    raise OtherVersion(f"has the unknown field {unknown.pop()!r:.80}")
+            return {name: part(name, converts[name], value) for name, value in values.items()}
 
         return convert
 
     return Codec(*(both({name: codec[way] for name, codec in fields.items()}) for way in (0, 1)))
 
 
-def _pydantic(hint: Any) -> Codec:
-    pydantic = importlib.import_module("pydantic")
-    adapter, is_model = pydantic.TypeAdapter(hint), hasattr(hint, "model_fields")
-
-    def load(value: Any) -> Any:
-        try:
-            return adapter.validate_json(json.dumps(value))
-        except pydantic.ValidationError as error:
-            causes = (" ".join([*map(str, of["loc"]), f"({of['msg']})"]) for of in error.errors()[:5])
-            raise Misfit(f"is no valid {error.title}: {', '.join(causes)}") from None
-
-    def dump_with(value: Any, by_alias: bool) -> Any:
-        text = _built(type(value), lambda _: adapter.dump_json(value, by_alias=by_alias, round_trip=True), value)
-        read = load(sent := json.loads(text))
-        if read != value and adapter.dump_python(read, round_trip=True) != adapter.dump_python(value, round_trip=True):
-            raise Misfit("would arrive changed, as a SecretStr does, or a datetime in a field of type Any")
-        return sent
-
-    def dump(value: Any) -> Any:
-        try:
-            return dump_with(_exactly(value, hint) if is_model else value, by_alias=True)
-        except Misfit:
-            if value.__class__ is hint:
-                # A `serialization_alias` is not read back.
-                with contextlib.suppress(Misfit):
-                    return dump_with(value, by_alias=False)
-            raise
-
-    return Codec(dump, load)
+def _name_of(hint: Any) -> str:
+    return str(getattr(hint, "__name__", hint))
 
 
 class Compiler:
     """Makes codecs. Raises `TypeError` for a type that JSON cannot carry, and `NameError` for an unknown one."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_notes: bool = False) -> None:
+        self._has_notes = has_notes
         #: The classes and aliases that have been begun. They may contain themselves.
         self._named: dict[Any, Codec] = {}
 
@@ -279,11 +275,11 @@ class Compiler:
         if kind in (Any, object) or isinstance(kind, typing.ForwardRef):
             return Codec(_plain, lambda value: value)
         if kind is None or getattr(kind, "_name", None) in ("NoReturn", "Never"):
-            return _scalar(type(None))
+            return self.codec(type(None))
         if kind is typing.Annotated and any(
             type(note).__module__.startswith(("pydantic", "annotated_types")) for note in of[1:]
         ):
-            return _pydantic(hint)
+            return of_pydantic(hint)
         if kind is typing.Annotated or getattr(kind, "_name", None) in ("Required", "NotRequired", "ReadOnly", "Final"):
             return self.codec(of[0])
         if isinstance(kind, typing.NewType):
@@ -295,8 +291,13 @@ class Compiler:
             members = sorted(
                 of, key=lambda one: one is float or (one is str and any(isinstance(other, EnumMeta) for other in of))
             )
-            codecs = [self.codec(member) for member in members if member is not type(None)]
-            codec = codecs[0] if len(codecs) == 1 else _union(codecs)
+            codecs: dict[str, Codec] = {}
+            for member in members:
+                if member is not type(None):
+                    # A name has no module, because that of a script differs in its worker.
+                    name = re.sub(r"[\w<>]+\.", "", str(member)) if typing.get_args(member) else _name_of(member)
+                    codecs[f"{name} {len(codecs)}" if name in codecs else name] = self.codec(member)
+            codec = codecs[name] if len(codecs) == 1 else _union(codecs, self._has_notes)
             return _optional(codec) if len(codecs) < len(of) else codec
         if kind is tuple and of and of[-1] is not ...:
             return _tuple(list(map(self.codec, of)))
@@ -319,36 +320,39 @@ class Compiler:
         return self._named[hint]
 
     def _of_class(self, kind: Any, variables: Mapping[Any, Any]) -> Codec:
-        if kind in (str, int, bool, type(None)):
-            return _scalar(kind)
+        if kind in AS_IS:
+            return Codec(AS_IS[kind], AS_IS[kind])
         if kind is float:
-            return Codec(_float, _float)
+            return Codec(_dump_float, lambda value: int(_float(value)) if noted("int") else _float(value))
         if kind is bytes:
             return _text(
                 bytes, lambda of: base64.b64encode(of).decode(), lambda of: base64.b64decode(of, validate=True)
             )
         if kind is timedelta:
             return Codec(
-                lambda value: _expect(value, kind).total_seconds(),
-                lambda value: _built(kind, lambda number: timedelta(seconds=number), _float(value)),
+                _dump_timedelta,
+                lambda value: built(kind, lambda number: timedelta(seconds=number), _float(value)),
             )
         if kind is Decimal:
             return Codec(
-                lambda value: str(_expect(value, kind)),
-                lambda value: _built(kind, kind, str(_expect(value, str, int, float))),
+                _text(kind, str, kind).dump,
+                lambda value: built(kind, kind, str(expect(value, str, int, float))),
             )
         if hasattr(kind, "__get_pydantic_core_schema__") or hasattr(kind, "__pydantic_validator__"):
-            return _pydantic(kind)
+            return of_pydantic(kind)
         if isinstance(kind, type):
             if issubclass(kind, Enum):
-                return Codec(lambda value: _plain(_expect(value, kind).value), lambda value: _built(kind, kind, value))
+                return Codec(
+                    lambda value: _plain(expect(value, kind).value),
+                    lambda value: built(kind, kind, value, OtherVersion),
+                )
             if issubclass(kind, (date, time)):
                 return _moment(kind)
             if issubclass(kind, (UUID, PurePath)):
                 return _text(kind, str, kind)
             if any(hasattr(kind, mark) for mark in ("__dataclass_fields__", "__required_keys__", "_field_defaults")):
                 return self._of_fields(kind, variables)
-        name = getattr(kind, "__name__", kind)
+        name = _name_of(kind)
         raise TypeError(f"JSON cannot carry the type {name}; pass an id, a dataclass or a pydantic model instead")
 
     def _of_fields(self, kind: Any, variables: Mapping[Any, Any]) -> Codec:
@@ -370,16 +374,4 @@ class Compiler:
             missing = dataclasses.MISSING
             required = [of.name for of in own if of.init and of.default is missing and of.default_factory is missing]
         fields = record({name: self.codec(hints.get(name, Any), variables) for name in names}, required)
-
-        def dump(value: Any) -> Any:
-            _exactly(value, kind)
-            return fields.dump({name: getattr(value, name) for name in names if hasattr(value, name)})
-
-        def build(values: dict[str, Any]) -> Any:
-            rest = [(name, values.pop(name)) for name in later if name in values]
-            built = kind(**values)
-            for name, value in rest:
-                object.__setattr__(built, name, value)
-            return built
-
-        return fields if issubclass(kind, dict) else Codec(dump, lambda value: _built(kind, build, fields.load(value)))
+        return fields if issubclass(kind, dict) else of_fields(kind, fields, names, later, self._has_notes)

@@ -11,11 +11,10 @@ from unittest import TestCase
 import wiber
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
-from django.tasks import default_task_backend
-from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 from nodes import PATIENCE, wait_for
 from wiber.django import Backend, work
+from wiber.django.api import TaskResultDoesNotExist, task_backends
 
 from . import tasks
 
@@ -84,12 +83,12 @@ class Results(TestCase):
         for name in "os.getpid", "this.s", "django_shop.missing.task", None:
             job = tasks.queue.enqueue({}, name=name)
             self.assertRaisesRegex(wiber.JobFailed, "has no task", job.result, PATIENCE)
-            self.assertRaises(TaskResultDoesNotExist, default_task_backend.get_result, f"default:{job.id}")
+            self.assertRaises(TaskResultDoesNotExist, task_backends["default"].get_result, f"default:{job.id}")
         self.assertNotIn("this", sys.modules)
         job = tasks.queue.enqueue("text", name=tasks.query.module_path)
         self.assertRaisesRegex(wiber.JobFailed, "InvalidData", job.result, PATIENCE)
         for id in "", "a b:c", "missing:1", "default:\n":
-            self.assertRaises(TaskResultDoesNotExist, default_task_backend.get_result, id)
+            self.assertRaises(TaskResultDoesNotExist, task_backends["default"].get_result, id)
 
     def test_wrong_options_are_refused(self) -> None:
         wrong = ("outbox", True), ("OUTBOX", "x"), ("CLIENT", "host"), ("QUEUES", {"default": {"speed": 1}})

@@ -7,11 +7,10 @@ import wiber
 from asgiref.sync import sync_to_async
 from django.db import connection
 from django.dispatch import receiver
-from django.tasks import task
-from django.tasks.signals import task_finished
 from wiber.django import message
+from wiber.django.api import base, signals
 
-queue = wiber.Queue("default")
+queue, task = wiber.Queue("default"), base.task
 
 
 def say(text: str) -> None:
@@ -72,6 +71,6 @@ def crash() -> None:
     os._exit(1)
 
 
-@receiver(task_finished)
+@receiver(signals.task_finished)
 def on_finished(task_result: Any, **_: object) -> None:
     say(f"finished {task_result.task.name} {task_result.status} {len(task_result.errors)}")

@@ -2,6 +2,7 @@
 
 import { types } from "./builtins.js";
 import { shared } from "./copies.js";
+import { current } from "./current.js";
 import { Defer, Reject, Retry, TooLarge } from "./errors.js";
 import { log } from "./log.js";
 
@@ -10,10 +11,14 @@ const MAX_CAUSES = 1_000;
 /** For the error of a child, the value is the name of its join. */
 const marked = shared("final errors", new WeakMap<object, string | undefined>());
 const invalid = shared("invalid messages", new WeakSet<object>());
+/** The errors about data that another version of the program may understand. They are not final. */
+export const ofOtherVersion = shared("errors of versions", new WeakSet<object>());
 
 /** Marks an error from making a message, or from encoding a step's value. It keeps its class. */
 export function asInvalid(error: unknown): unknown {
   if (types.isNativeError(error)) invalid.add(error);
+  const scope = current.getStore();
+  if (scope) scope.isRefused = true;
   return error;
 }
 
@@ -44,7 +49,9 @@ export function finalityOf(error: unknown): { isFinal: boolean; join: string | u
   const causes = [...causesOf(error)];
   const hasFinalCause = causes.some((cause) => marked.has(cause) || cause instanceof TooLarge);
   return {
-    isFinal: error instanceof Reject || (hasFinalCause && !(error instanceof Retry || error instanceof Defer)),
+    isFinal:
+      (error instanceof Reject && !ofOtherVersion.has(error)) ||
+      (hasFinalCause && !(error instanceof Retry || error instanceof Defer)),
     join: causes.map((cause) => marked.get(cause)).find(Boolean),
   };
 }

@@ -75,3 +75,23 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
   }
   return undefined;
 }
+
+/** @internal Returns a class or a property of `sent` that the handler does not get. A schema's other conversions are wanted. */
+export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | undefined {
+  if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;
+  const name = Object.getPrototypeOf(sent)?.constructor?.name ?? "Object";
+  const isObject = typeof arrived === "object" && arrived !== null;
+  // The same value on both sides stands for its JSON, which has no class.
+  const kept = sent !== arrived && isObject && Object.getPrototypeOf(arrived)?.constructor?.name;
+  if (name !== "Object" && name !== "Array") return kept === name ? undefined : here(`its class ${name}`);
+  if (!isObject || (kept && kept !== name)) return undefined;
+  const isRenamed = (value: unknown) => Object.entries(arrived).some(([key, of]) => of === value && !(key in sent));
+  for (const key of Array.isArray(sent) ? sent.keys() : Object.keys(sent)) {
+    const value = Reflect.get(sent, key);
+    if (value !== undefined && name === "Object" && !(key in arrived) && !isRenamed(value))
+      return here(`its property ${key}`);
+    const loss = lossIn(value, Reflect.get(arrived, key), depth + 1);
+    if (loss) return { ...loss, path: `.${key}${loss.path}` };
+  }
+  return undefined;
+}

@@ -5,7 +5,7 @@ import { performance } from "./builtins.js";
 import type { Asking, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
-import { STALL_MS } from "./contact.js";
+import { ageMs, type Moment, moment, STALL_MS } from "./contact.js";
 import { inFreshContext } from "./context.js";
 import { reportDeath } from "./deaths.js";
 import { described } from "./describe.js";
@@ -70,7 +70,7 @@ export class Lease implements Run {
   /** It ends before any answer but a finish, because such an answer can bring the job back at once. */
   takesReceipts = true;
   readonly ended = new Latch();
-  readonly #takenMs = performance.now();
+  readonly #taken = moment();
   #isWatched = false;
   /** Whether the handler has ignored `maxRunMs`, and keeps its job without a place. */
   #isStuck = false;
@@ -129,8 +129,9 @@ export class Lease implements Run {
     this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
     if (this.#running) {
       const batch = this.#steps?.batch ?? this.#batch;
-      batch.add([{ message, id: message.id }]);
-      if (batch === this.#batch) this.#steps?.noteStray(message);
+      const part = { message, id: message.id };
+      batch.add([part]);
+      if (batch === this.#batch) this.#steps?.noteStray(part, batch);
       return;
     }
     const text = `${this.title} has ended, so its message to ${message.topic} is not stored; add it before the handler returns, or use the enqueue of a queue or a task`;
@@ -147,11 +148,12 @@ export class Lease implements Run {
     this.#stop?.abort(reason);
   }
 
-  /** The cluster has ended the delivery in a wait or a join. A handler that goes on all the same loses its place. */
+  /** A wait or a join has ended the run. A handler that goes on all the same loses its place. */
   leave(reason: Error): void {
     this.takesReceipts = false;
     const abandon = () => {
-      if (!this.#running) return;
+      const cleansUp = this.#steps?.store.postponed && this.#steps.lateCalls === 0;
+      if (!this.#running || cleansUp) return;
       this.abort(new JobLost(`the run is over: ${reason.message}`));
       this.#running.end({ error: this.stopReason });
     };
@@ -167,21 +169,21 @@ export class Lease implements Run {
   }
 
   start(mayBeStale: boolean): void {
-    const begin = () => void this.#begin(mayBeStale ? Number.NEGATIVE_INFINITY : this.#takenMs);
+    const begin = () => void this.#begin(mayBeStale ? [Number.NEGATIVE_INFINITY, 0] : this.#taken);
     const turn = this.shift.places.take();
     if (turn) void turn.then(begin);
     else begin();
   }
 
   /** First asks the cluster if the job can have gone to another worker, on its way or while it waited for a place. */
-  async #begin(knownMs: number): Promise<void> {
-    let [confirmedMs, patienceMs] = [knownMs, STALL_MS];
-    while (performance.now() - confirmedMs > patienceMs && !(this.stopping || this.stopReason)) {
-      const [{ receipt, topic }, askedMs] = [this.delivery, performance.now()];
+  async #begin(known: Moment): Promise<void> {
+    let [confirmed, patienceMs] = [known, STALL_MS];
+    while (ageMs(confirmed) > patienceMs && !(this.stopping || this.stopReason)) {
+      const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
         // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
-        [confirmedMs, patienceMs] = [askedMs, 2 * patienceMs];
+        [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
         if (!endsDelivery(error, topic)) await sleep(HURRIED_MS);
@@ -206,12 +208,20 @@ export class Lease implements Run {
       if (!this.#isStuck) this.shift.places.leave();
       const store = this.#steps?.store;
       store?.reporter.ended.set();
+      if (store?.postponed) {
+        this.takesReceipts = false;
+        // If the wait or the join is over by now, the job runs again.
+        if (!(await store.fallAsleep())) await this.#giveBack(new Defer(0));
+      }
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
       if (store?.over || this.#isStuck) failure = { error: store?.over ?? this.stopReason };
       else failure = "value" in ended ? await this.#finish(ended.value) : ended;
       if (failure?.error instanceof Defer) this.#steps?.warnOfCaught("the deferral");
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
+        // A promise has no stack, but the error of the aborted call shows where the handler was.
+        if (this.stopReason instanceof TimedOut && failure.error !== this.stopReason)
+          this.stopReason.stack += `\nthe handler has ended with ${described(failure.error)[0]}`;
         failure = { error: this.#verdictOn(this.stopReason) };
       }
       if (failure) await this.#giveBack(failure.error);
@@ -250,7 +260,7 @@ export class Lease implements Run {
     if (this.#isWatched) return;
     this.#isWatched = true;
     const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
-    const leftMs = Math.max(Math.ceil(this.#takenMs + pauseMs - performance.now()), 0);
+    const leftMs = Math.max(Math.ceil(this.#taken[0] + pauseMs - performance.now()), 0);
     this.ended.listen(after(leftMs, () => void this.#extend(pauseMs)));
     this.#setDeadline();
   }
@@ -382,7 +392,7 @@ export class Lease implements Run {
     const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
     // The job is still held, so if the process dies in a hook, the job is reported again.
-    if (isDead) await reportDeath(this.shift, this.#job, error);
+    if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
     const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);

@@ -113,6 +113,8 @@ export function encoded(data: unknown): Encoded {
 /** @internal Returns the value that a body stands for, and `null` without a body. */
 export function decoded(contentType = "", text?: string | null, base64?: string): unknown {
   const type = contentType.includes(";") ? contentType.slice(0, contentType.indexOf(";")) : contentType;
+  const whole = base64 && /^$|^text\/|json$/.test(type) && textIn(base64);
+  if (whole) return decoded(type, whole);
   if (typeof text === "string" && type.endsWith("json")) return JSON.parse(text);
   if (base64 !== undefined) return Buffer.from(base64, "base64");
   if (typeof text !== "string") return null;
@@ -166,6 +168,8 @@ declare const RESULT: unique symbol;
 
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
 export class Message<Result = unknown> {
+  /** @internal Makes `Client.batch` store the job by the rules of `Queue.enqueue`, and gets the whole answer. */
+  enqueue?: { stored?: object };
   /** It exists only for the type checker, which learns from it what the children of a join return. */
   declare readonly [RESULT]?: Result;
   readonly topic: string;
@@ -316,7 +320,7 @@ export class StoredRecord<Data = unknown> {
     this.key = fields.key;
     this.endsKey = fields.ends_key ?? false;
     this.headers = fields.headers ?? {};
-    this.text = fields.text;
+    this.text = fields.text || textIn(fields.data ?? "");
     this.#base64 = fields.data;
   }
 
@@ -329,4 +333,11 @@ export class StoredRecord<Data = unknown> {
     this.#decoded ??= [decoded(typeOf(this.headers), this.text, this.#base64)];
     return this.#decoded[0] as Data;
   }
+}
+
+/** A node sends a large text with many control characters only in Base64. Other bytes have no text. */
+function textIn(base64: string): string {
+  const bytes = Buffer.from(base64, "base64");
+  const text = bytes.toString();
+  return bytes.equals(Buffer.from(text)) ? text : "";
 }

@@ -1,6 +1,7 @@
 /** Checks data with a Standard Schema (standardschema.dev), as Zod, Valibot and ArkType make them. */
 
 import { InvalidData } from "./errors.js";
+import { ofOtherVersion } from "./finality.js";
 
 interface Issue {
   readonly message: string;
@@ -20,9 +21,21 @@ export interface Schema<Input = unknown, Output = Input> {
 /** An error names so many issues, and leaves out the others. */
 const MAX_ISSUES = 10;
 
-function textOf({ path = [], message }: Issue): string {
-  const keys = Array.from(path, (part) => String(typeof part === "object" ? part.key : part));
-  return `${["data", ...keys].join(".")}: ${message}`;
+/** The standard has no codes for an unknown key or choice. These are those of Zod, Valibot and ArkType. */
+const UNKNOWN =
+  /^(unrecognized_keys|invalid_(value|enum_value|literal|union\w*)|never|picklist|enum|literal|variant|union|unit|removed)$/;
+
+function keysOf({ path = [] }: Issue): PropertyKey[] {
+  return Array.from(path, (part) => (typeof part === "object" ? part.key : part));
+}
+
+function textOf(issue: Issue): string {
+  return `${["data", ...keysOf(issue).map(String)].join(".")}: ${issue.message}`;
+}
+
+function isUnknownOrMissing(issue: Issue, data: unknown): boolean {
+  const isMissing = keysOf(issue).reduce((part, key) => Object(part)[key], data) === undefined;
+  return isMissing || ["code", "type", "expected"].some((name) => UNKNOWN.test(String(Reflect.get(issue, name))));
 }
 
 /** @internal */
@@ -32,11 +45,19 @@ export function checkSchema(schema: Schema | undefined): void {
 }
 
 /** @internal Passes the schema's output to `then`, or throws `InvalidData`. Only an asynchronous schema costs a promise. */
-export function validate<T>(schema: Schema, owner: string, data: unknown, then: (value: unknown) => T): T | Promise<T> {
+export function validate<T>(
+  schema: Schema,
+  owner: string,
+  data: unknown,
+  then: (value: unknown) => T,
+  isStored = false,
+): T | Promise<T> {
   const judge = (verdict: Verdict<unknown>) => {
     if (!verdict.issues) return then(verdict.value);
     const issues = Array.from(verdict.issues, textOf).slice(0, MAX_ISSUES).join("; ");
-    throw new InvalidData(`the data, as JSON carries it, does not fit ${owner}: ${issues}`);
+    const error = new InvalidData(`the data, as JSON carries it, does not fit ${owner}: ${issues}`);
+    if (isStored && verdict.issues.some((issue) => isUnknownOrMissing(issue, data))) ofOtherVersion.add(error);
+    throw error;
   };
   const verdict = schema["~standard"].validate(data);
   return "then" in verdict ? verdict.then(judge) : judge(verdict);

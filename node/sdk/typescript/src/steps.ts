@@ -9,6 +9,7 @@ import { Batch, type Part } from "./batch.js";
 import { performance } from "./builtins.js";
 import { Children, type ChildSource, piecesOf, type ReadChildren } from "./children.js";
 import type { Cluster } from "./cluster.js";
+import { isCallback } from "./current.js";
 import { Defer, InvalidData, milliseconds, Refused, WiberError } from "./errors.js";
 import { asInvalid, isRefusal } from "./finality.js";
 import { refuseOthers, stepName } from "./line.js";
@@ -79,14 +80,16 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #open = new Set<Scope>();
   /** For a step or a join, the topic of a message that was added to the finish while its code ran. */
   readonly #strays = new Map<Scope, string>();
+  /** The joins that an earlier retry covers. Their errors run the children again, and do not make the job dead. */
+  readonly dueRetries = new Set<string | undefined>();
   /** The calls after the run was over. */
   lateCalls = 0;
 
   constructor(readonly store: Store) {}
 
-  /** The messages of the step in which the caller runs. */
+  /** The messages of the step or the join in which the caller runs. */
   get batch(): Batch | undefined {
-    return stepFor(this.store)?.batch;
+    return stepFor(this.store)?.batch ?? runningScope(this.store)?.listed;
   }
 
   /** A refused step that another attempt would repeat. It decides the attempt, however the handler wraps its error. */
@@ -94,9 +97,12 @@ export class Steps<Store extends StepStore = StepStore> {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
-  /** Notes a message of the finish. A step's callback that has lost its context looks like code beside that step. */
-  noteStray({ topic }: Message): void {
-    for (const scope of this.#open) this.#strays.set(scope, topic);
+  /** Notes a message of the finish. A callback may have lost the context of its step, so that step takes the message. */
+  noteStray(part: Part, finish: Batch): void {
+    for (const scope of this.#open) {
+      if (isCallback()) scope.loose.set(part, finish);
+      else this.#strays.set(scope, part.message.topic);
+    }
   }
 
   /** Follows a run without a finish. */
@@ -139,7 +145,8 @@ export class Steps<Store extends StepStore = StepStore> {
       checkSchema(schema);
       if (typeof work !== "function")
         throw new TypeError("a step takes a function, so that later runs can skip it: job.step(name, () => …)");
-      const read = (step: StepFields) => checked(schema, `the step ${name}`, storedValue(step));
+      const read = (step: StepFields, isStored = true) =>
+        checked(schema, `the step ${name}`, storedValue(step), isStored);
       if (stored) return read(stored);
       const batch = new Batch(`the step ${name}`, this.store.maxMessageBytes);
       const scope = new Scope(this.store, name, batch);
@@ -148,8 +155,9 @@ export class Steps<Store extends StepStore = StepStore> {
           const beganMs = performance.now();
           const value = encodedValue(name, await this.#runIn(scope, work));
           const [ranMs, own] = [Math.round(performance.now() - beganMs), fieldsOf(value)];
+          scope.adopt(batch);
           batch.addValue(Buffer.byteLength(value[1]));
-          const [result] = await Promise.all([read(own), allReady(batch.messages)]);
+          const [result] = await Promise.all([read(own, false), allReady(batch.messages)]);
           const earlier = await this.store.save(name, value, batch.parts, ranMs);
           scope.state = "stored";
           all.set(keyOf("step", name), earlier ?? own);
@@ -159,7 +167,7 @@ export class Steps<Store extends StepStore = StepStore> {
           for (const inner of scope.names) this.#names.delete(inner);
           all.delete(keyOf("step", name));
           if (!(scope.outer || error instanceof Defer)) this.#failed.add(name);
-          if (isRefusal(error)) this.#refused.set(name, scope);
+          if (scope.isRefused || isRefusal(error)) this.#refused.set(name, scope);
           this.#warnOfDropped(name, batch);
           throw error;
         }
@@ -186,11 +194,21 @@ export class Steps<Store extends StepStore = StepStore> {
       refuseOthers(others, "a join");
       if (!stored) {
         const scope = new Scope(this.store, name);
-        const last = await this.#work(() => this.#runIn(scope, () => this.#list(name, source, !wait)));
+        scope.listed = new Batch(`the join ${name}`, this.store.maxMessageBytes);
+        const last = await this.#work(() => this.#runIn(scope, () => this.#list(scope, source, !wait))).catch(
+          (error) => {
+            if (scope.listed) this.#warnOfDropped(name, scope.listed);
+            throw error;
+          },
+        );
         if (last) await this.#maySleep(name, () => this.store.list(name, last));
         scope.state = "stored";
       }
-      const read = this.store.children(name);
+      const read: ReadChildren = async (query) => {
+        const page = await this.store.children(name)(query);
+        if (page?.retry_due) this.dueRetries.add(name);
+        return page;
+      };
       const counts = stored?.children ?? (await read({ limit: 1 }))?.counts;
       if (!counts) throw new WiberError(`the cluster no longer has the join ${name}`);
       return new Children(name, counts, read, wait);
@@ -214,18 +232,26 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /** Sends the children. Returns the piece at which the job may sleep, unless the join is complete. */
-  async #list(name: string, source: ChildSource, isDetached: boolean): Promise<Piece | undefined> {
+  async #list(scope: Scope, source: ChildSource, isDetached: boolean): Promise<Piece | undefined> {
     let from = 0;
     for await (const [messages, hasMore] of piecesOf(source, this.store.maxMessageBytes)) {
       await allReady(messages);
+      if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
       // Beside another wait or join, the job may sleep there first. These children must run meanwhile.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
-      if (await this.store.list(name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
+      if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
     }
     return { from, messages: [], hasMore: false, isDetached };
+  }
+
+  async #storeListed(scope: Scope): Promise<void> {
+    const { listed: batch, name } = scope;
+    if (batch) scope.adopt(batch);
+    scope.listed = undefined;
+    if (batch?.parts.length) await this.step(`${name}: messages`, () => this.batch?.add(batch.parts), {});
   }
 
   /** Waits for the calls that the handler has left behind. Returns a failure that nobody has awaited. */
@@ -332,8 +358,8 @@ function listed(names: string[]): string {
   return [...new Set(names)].join(", ");
 }
 
-function checked(schema: Schema | undefined, owner: string, value: unknown): unknown {
-  return schema ? validate(schema, owner, value, (output) => output) : value;
+function checked(schema: Schema | undefined, owner: string, value: unknown, isStored = true): unknown {
+  return schema ? validate(schema, owner, value, (output) => output, isStored) : value;
 }
 
 /** A value that cannot be stored makes the job dead, because each further attempt would repeat the step's effects. */

@@ -4,9 +4,9 @@ import { InvalidData, milliseconds } from "./errors.js";
 import { validating } from "./finality.js";
 import type { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
-import { changeIn, type JsonResult } from "./json.js";
+import { changeIn, type JsonResult, lossIn } from "./json.js";
 import { refuseOthers, word } from "./line.js";
-import { log } from "./log.js";
+import { log, printable } from "./log.js";
 import { newJob } from "./made.js";
 import { type JobOptions, JsonText, MESSAGE_AS_DATA, Message, NO_DATA } from "./message.js";
 import type { DeadHook } from "./middleware.js";
@@ -61,6 +61,18 @@ export interface Task<Input = unknown, Result = unknown, Data = Input, Stored = 
   job(id: string | number): JobHandle<Stored>;
 }
 
+/** Returns `arrived`. */
+function warnOfLoss(task: string, sent: unknown, arrived: unknown): unknown {
+  const loss = lossIn(sent, arrived);
+  if (!loss) return arrived;
+  const what = printable(`data${loss.path} arrives without ${loss.what}`.slice(0, 300));
+  log.warnOnce(
+    `in a job of the task ${task}, ${what}; if that matters, add it to the task's schema`,
+    `a loss in ${task}`,
+  );
+  return arrived;
+}
+
 /** Encodes a task's data, and checks it as the worker will see it. */
 function jsonOf(task: string, schema: Schema | undefined, data: unknown): JsonText {
   if (data instanceof Message) throw new TypeError(MESSAGE_AS_DATA);
@@ -71,7 +83,14 @@ function jsonOf(task: string, schema: Schema | undefined, data: unknown): JsonTe
   }
   const text = JSON.stringify(data) ?? "null";
   const checking =
-    schema && validate(schema, `the task ${task}`, data === undefined ? data : JSON.parse(text), () => undefined);
+    schema &&
+    validate(
+      schema,
+      `the task ${task}`,
+      data === undefined ? data : JSON.parse(text),
+      (arrived) => void warnOfLoss(task, data, arrived),
+    );
+  if (!schema) warnOfLoss(task, data, data);
   return new JsonText(data, text, checking);
 }
 
@@ -123,7 +142,14 @@ export function newTask(
   const schedule: ScheduleOptions<unknown> = { cron, zone, jobName: name, data: new JsonText(undefined, "null") };
   const route: Route = {
     handler: schema
-      ? (job) => validate(schema, `the task ${name}`, dataOf(job), (data) => handler(data, job))
+      ? (job) =>
+          validate(
+            schema,
+            `the task ${name}`,
+            dataOf(job),
+            (data) => handler(warnOfLoss(name, dataOf(job), data), job),
+            true,
+          )
       : (job) => handler(dataOf(job), job),
     isTask: true,
     maxRunMs: milliseconds(maxRunMs),

@@ -8,24 +8,16 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from django.apps import apps
-from django.core import checks
-from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, connections
-from django.tasks import task_backends
-from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
-from django.tasks.signals import task_enqueued
+from django.db import connections
 
-from ..client import Client
-from ..errors import InvalidData, UnknownTask, seconds
-from ..message import JOB_NAME, Message, decoded, refuse_others
-from ..outbox.drivers import checked, database_of
+from ..errors import InvalidData, UnknownTask
+from ..message import JOB_NAME, Message, decoded
+from ..outbox.drivers import database_of
 from ..outbox.table import WAITING
-from ..queues import Queue
+from .api import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, signals
+from .options import Entry, entries
 from .results import AnyResult, AnyTask, data_of, find_task, now_ms, result_of
 
-_OPTIONS = frozenset({"CLIENT", "QUEUES", "OUTBOX", "OUTBOX_KEEP"})
 #: Django promises that the id of a result has fewer than 64 characters. It is `<queue>:<24 digits>`.
 _QUEUE = r"[\w./:-]{1,38}"
 #: The backends that allow any queue, each with a queue that a task has named.
@@ -33,7 +25,7 @@ NAMED_QUEUES: set[tuple[str, str]] = set()
 
 
 def backends() -> list[Backend]:
-    return [backend for backend in task_backends.all() if isinstance(backend, Backend)]
+    return [backend for backend in entries() if isinstance(backend, Backend)]
 
 
 def _priority_of(task: AnyTask) -> int:
@@ -49,7 +41,7 @@ def message(task: AnyTask, /, *args: Any, **kwargs: Any) -> Message:
     )
 
 
-class Backend(BaseTaskBackend):
+class Backend(Entry, BaseTaskBackend):
     """Stores each task as a job in the queue of the same name. Its `OPTIONS` are:
 
     - `QUEUES`: the arguments of `wiber.Queue`, by the name of the queue. Default: none.
@@ -61,52 +53,8 @@ class Backend(BaseTaskBackend):
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
-        super().__init__(alias, params)
-        for name in _OPTIONS - {"QUEUES"}:
-            if name in params:
-                raise ImproperlyConfigured(f'in TASKS[{alias!r}], {name} belongs into "OPTIONS": {{"{name}": …}}')
-        outbox = self.options.get("OUTBOX")
-        #: The alias of the database that has the outbox.
-        self.outbox: str | None = DEFAULT_DB_ALIAS if outbox is True else outbox or None
-        self.client: Client | None = self.options.get("CLIENT")
-        self.queue_settings: Mapping[str, Mapping[str, Any]] = self.options.get("QUEUES", {})
-        try:
-            self.outbox_keep = seconds(self.options.get("OUTBOX_KEEP", 0))
-            self._check_options()
-        except (TypeError, ValueError) as error:
-            raise ImproperlyConfigured(f"in the OPTIONS of TASKS[{alias!r}]: {error}") from None
-
-    def _check_options(self) -> None:
-        refuse_others(self.options, _OPTIONS, "the backend")
-        if not isinstance(self.client, Client | None):
-            raise TypeError('CLIENT is a client, such as wiber.Client("host:9101")')
-        if not isinstance(self.queue_settings, Mapping):
-            raise TypeError('QUEUES has the settings of each queue, such as {"default": {"max_deliveries": 3}}')
-        if self.outbox and self.outbox not in connections:
-            raise ValueError(f"OUTBOX is True or an alias in DATABASES, not {self.outbox!r}")
-        for name in self.queue_settings:
-            if self.queues and name not in self.queues:
-                raise ValueError(f"the queue {name!r} has settings, but the backend's own QUEUES does not list it")
-            self.queue(name)
-
-    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        found: list[checks.CheckMessage] = []
-        if not apps.is_installed("wiber.django"):
-            found.append(checks.Error('The task backend needs "wiber.django" in INSTALLED_APPS.', id="wiber.E001"))
-        try:
-            if self.outbox:
-                checked(connections[self.outbox].vendor)
-        except TypeError as error:
-            found.append(checks.Error(str(error), id="wiber.E002"))
-        sharing = (other for other in backends() if self.outbox and other.outbox == self.outbox)
-        if any((other.client, other.outbox_keep) != (self.client, self.outbox_keep) for other in sharing):
-            text = f"TASKS[{self.alias!r}] shares its outbox, and so its relay, with another backend."
-            found.append(checks.Error(text, "Give both the same CLIENT object and OUTBOX_KEEP.", id="wiber.E003"))
-        return found
-
-    def queue(self, name: str) -> Queue:
-        """Returns a queue with the client and the settings of this backend."""
-        return Queue(name, client=self.client, **self.queue_settings.get(name, {}))
+        BaseTaskBackend.__init__(self, alias, params)
+        Entry.__init__(self, alias, params)
 
     def validate_task(self, task: AnyTask) -> None:
         super().validate_task(task)
@@ -130,7 +78,7 @@ class Backend(BaseTaskBackend):
             tx=connections[self.outbox] if self.outbox else None,
         )
         result = result_of(self.alias, task.queue_name, task, {"id": job.id, "data": data})
-        task_enqueued.send(type(self), task_result=result)
+        signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> AnyResult:

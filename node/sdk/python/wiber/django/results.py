@@ -11,23 +11,21 @@ from typing import Any, TypeAlias
 
 from django.apps import apps
 from django.conf import settings
-from django.tasks.base import Task, TaskError, TaskResult, TaskResultStatus
-from django.tasks.exceptions import InvalidTask
 from django.utils import timezone
-from django.utils.json import normalize_json
 
 from ..errors import InvalidData, UnknownTask
 from ..message import printable
+from .api import InvalidTask, base, normalize_json
 
-AnyTask: TypeAlias = "Task[..., Any]"
-AnyResult: TypeAlias = "TaskResult[..., Any]"
+AnyTask: TypeAlias = "base.Task[..., Any]"
+AnyResult: TypeAlias = "base.TaskResult[..., Any]"
 
 #: The errors of the states in which no attempt need have failed. `refused` is a row that a relay has set aside.
 _ENDS = {"cancelled": "wiber.JobCancelled", "lost": "wiber.JobLost", "refused": "wiber.Refused"}
 _STATUS: dict[str, Any] = {
-    "running": TaskResultStatus.RUNNING,
-    "done": TaskResultStatus.SUCCESSFUL,
-    **dict.fromkeys(["dead", *_ENDS], TaskResultStatus.FAILED),
+    "running": base.TaskResultStatus.RUNNING,
+    "done": base.TaskResultStatus.SUCCESSFUL,
+    **dict.fromkeys(["dead", *_ENDS], base.TaskResultStatus.FAILED),
 }
 
 
@@ -38,7 +36,7 @@ def find_task(name: str | None) -> AnyTask:
     is_plain = all(part.isidentifier() and not part.startswith("__") for part in parts)
     if is_plain and (module in sys.modules or "tasks" in parts or apps.get_containing_app_config(module)):
         try:
-            if isinstance(task := getattr(import_module(module), function, None), Task):
+            if isinstance(task := getattr(import_module(module), function, None), base.Task):
                 return task
         except ModuleNotFoundError as error:
             if not f"{module}.".startswith(f"{error.name}."):
@@ -83,10 +81,10 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
 
     # A deferred attempt does not count, so its number comes again. A record lacks the middle ones of many attempts.
     workers = {attempt["attempt"]: attempt["worker"] for attempt in attempts}
-    result: AnyResult = TaskResult(
+    result: AnyResult = base.TaskResult(
         task=task,
         id=f"{queue}:{record['id']}",
-        status=_STATUS.get(record.get("state", ""), TaskResultStatus.READY),
+        status=_STATUS.get(record.get("state", ""), base.TaskResultStatus.READY),
         enqueued_at=date(enqueued_ms),
         started_at=date(attempts[0]["started_ms"]) if attempts else None,
         last_attempted_at=date(attempts[-1]["started_ms"]) if attempts else None,
@@ -101,7 +99,7 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
     return result
 
 
-def _errors_of(record: Mapping[str, Any]) -> list[TaskError]:
+def _errors_of(record: Mapping[str, Any]) -> list[base.TaskError]:
     errors = []
     for attempt in record.get("attempts", []):
         outcome, kind = attempt.get("outcome"), attempt.get("error_kind") or ""
@@ -113,4 +111,4 @@ def _errors_of(record: Mapping[str, Any]) -> list[TaskError]:
         errors.append((_ENDS[state], record["error"] if state == "refused" else f"the job was {state}"))
     if record.get("result_missing"):
         errors.append(("wiber.ResultMissing", record["result_missing"]))
-    return [TaskError(exception_class_path=path, traceback=f"{text}\n") for path, text in errors]
+    return [base.TaskError(exception_class_path=path, traceback=f"{text}\n") for path, text in errors]

@@ -138,6 +138,10 @@ class _Django(Database):
 
 
 class _SqlAlchemy(Database):
+    def __init__(self, connection: Any, dialect: str, bind: Any = None) -> None:
+        super().__init__(connection, dialect)
+        self._options = {"bind_arguments": {"bind": bind}} if bind else {}
+
     def owes_commit(self) -> bool:
         return not self.connection.in_transaction()
 
@@ -154,7 +158,7 @@ class _SqlAlchemy(Database):
 
     def _execute(self, sql: str, values: Sequence[object]) -> Any:
         text = import_module("sqlalchemy").text(_numbered(sql, ":v"))
-        return self.connection.execute(text, {f"v{at}": value for at, value in enumerate(values, 1)})
+        return self.connection.execute(text, {f"v{at}": value for at, value in enumerate(values, 1)}, **self._options)
 
     def _run(self, sql: str, values: Sequence[object]) -> Rows:
         result = self._execute(sql, values)
@@ -163,6 +167,20 @@ class _SqlAlchemy(Database):
     async def _arun(self, sql: str, values: Sequence[object]) -> Rows:
         result = await self._execute(sql, values)
         return list(result) if result.returns_rows else []
+
+
+def _of_session(session: Any) -> Database:
+    """Plain SQL belongs to no model, so a session with `binds` cannot choose its database."""
+    plain = getattr(session, "sync_session", session)
+    try:
+        return _SqlAlchemy(session, plain.get_bind().dialect.name)
+    except import_module("sqlalchemy.exc").UnboundExecutionError:
+        # Before SQLAlchemy 2.1, the attribute is private.
+        binds = {*(getattr(plain, "binds", None) or getattr(plain, "_Session__binds", {})).values()}
+    if len(binds) != 1:
+        advice = 'pass session.connection(bind_arguments={"mapper": Model}) with a model of the outbox\'s database'
+        raise TypeError(f"the session has {len(binds)} databases and no default; {advice}")
+    return _SqlAlchemy(session, (bind := binds.pop()).dialect.name, bind)
 
 
 def database_of(given: Any) -> Database:
@@ -174,7 +192,7 @@ def database_of(given: Any) -> Database:
     if "sqlalchemy" in packages:
         if hasattr(given, "get_bind"):
             # A scoped session is called to get the current one.
-            return _SqlAlchemy(given() if callable(given) else given, given.get_bind().dialect.name)
+            return _of_session(given() if callable(given) else given)
         if hasattr(given, "exec_driver_sql"):
             return _SqlAlchemy(given, given.dialect.name)
         if hasattr(given, "is_active"):

@@ -8,7 +8,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import DatabaseError, connections
 
 from wiber import WiberError, outbox
-from wiber.django.backend import backends
+from wiber.django.options import entries
 
 
 def _since(text: str) -> datetime | None:
@@ -33,7 +33,7 @@ class Command(BaseCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        backend = next((of for of in backends() if of.alias == options["backend"]), None)
+        backend = next((of for of in entries() if of.alias == options["backend"]), None)
         if not backend or not backend.outbox:
             raise CommandError(f"TASKS[{options['backend']!r}] is no wiber.django.Backend with the option OUTBOX")
         if (options["action"] == "resume") != ("since" in options):

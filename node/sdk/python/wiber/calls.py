@@ -1,0 +1,80 @@
+"""Turns the call of a task into a job's data and back.
+
+The data has the arguments by name. A header has the notes, if there are any: those of the values, and for a decorated
+function, which arguments were keywords.
+"""
+
+from __future__ import annotations
+
+import base64
+import inspect
+import json
+import zlib
+from typing import Any
+
+from .codec import Codec, Notes, warn_of_change
+from .message import CallData
+from .notices import warn_once
+
+#: Longer notes are compressed. Beyond half of a message's room for headers, those of values are left out with a warning.
+_PLAIN_BYTES, _MAX_HEADER_BYTES = 512, 4096
+_JSON = json.JSONEncoder(separators=(",", ":"))
+
+
+def _header(found: dict[str, Any]) -> str:
+    text = _JSON.encode(found) if found else ""
+    return text if len(text) <= _PLAIN_BYTES else base64.b64encode(zlib.compress(text.encode())).decode()
+
+
+def _notes_in(header: str) -> Notes:
+    try:
+        return Notes(json.loads(header if header.startswith("{") else zlib.decompress(base64.b64decode(header))))
+    except (ValueError, zlib.error):
+        raise ValueError("its header job-call is not one that a task has written") from None
+
+
+def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str] | None) -> CallData:
+    notes = Notes(None if keywords is None else {"keywords": keywords})
+    data = CallData(notes.run(codec.dump, arguments))
+    data.header = _header(notes.found)
+    if is_too_long := len(data.header) > _MAX_HEADER_BYTES:
+        notes = Notes(None if keywords is None else {"keywords": [name for name in keywords if name in arguments]})
+        data.header = _header(notes.found)
+    if is_too_long or notes.is_doubtful:
+        warn_of_change(f"{'a large' if is_too_long else 'a'} call of the task {task}", codec, arguments, data, notes)
+    return data
+
+
+def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[str, Any], list[str] | None]:
+    """Returns the arguments by name, and the keywords if they are known."""
+    notes = _notes_in(header) if header else None
+    arguments = notes.run(codec.load, data) if notes else codec.load(data)
+    for name, value in arguments.items():
+        is_model = type(data[name]) is dict and not getattr(value, "__pydantic_root_model__", True)
+        if is_model and len(data[name]) > len(vars(value)) + len(value.__pydantic_extra__ or ()):
+            advice = 'with extra="forbid" in the model, such a job is retried for a newer worker'
+            warn_once(f"the task {task} ignores unknown fields of its argument {name}; {advice}")
+    return arguments, notes.found.get("keywords") if notes else None
+
+
+def spread(
+    signature: inspect.Signature, arguments: dict[str, Any], keywords: list[str] | None
+) -> tuple[list[Any], dict[str, Any]]:
+    """Returns `args` and `kwargs` as the producer has written them, as far as this version's signature allows it."""
+    if keywords is None:
+        bound = inspect.BoundArguments(signature, arguments)
+        bound.apply_defaults()
+        return list(bound.args), bound.kwargs
+    args, named, parameters = list[Any](), dict(arguments), list(signature.parameters.values())
+    for at, of in enumerate(parameters):
+        if of.kind is of.VAR_POSITIONAL:
+            args += named.pop(of.name, ())
+        elif of.kind is of.VAR_KEYWORD:
+            named.update(named.pop(of.name, {}))
+        elif of.kind is not of.KEYWORD_ONLY and len(args) == at:
+            must = any(
+                on.name in named and on.kind in (on.POSITIONAL_ONLY, on.VAR_POSITIONAL) for on in parameters[at:]
+            )
+            if must or (of.name in named and of.name not in keywords):
+                args.append(named.pop(of.name, of.default))
+    return args, {name: named[name] for name in keywords if name in named} | named

@@ -1,0 +1,65 @@
+"""Finds out where a handler is when it times out, and makes a traceback of that for logs and error trackers."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+import threading
+from collections.abc import Callable
+from traceback import walk_stack
+from types import FrameType, FunctionType, TracebackType
+from typing import Any
+
+from . import green
+
+#: The file, line and function of each call, the innermost first.
+Stack = list[tuple[str, int, str]]
+_LIBRARY = os.path.dirname(__file__)
+
+
+def _of_handler(stack: Stack) -> Stack:
+    """Leaves out the calls that have led to the handler. A thread without a handler gives nothing."""
+    starts = [at for at, (file, _, _) in enumerate(stack) if file == os.path.join(_LIBRARY, "attempt.py")]
+    stack = stack[: max(starts, default=0)]
+    while stack and os.path.dirname(stack[-1][0]) == _LIBRARY:
+        stack.pop()
+    return stack
+
+
+def watcher(task: asyncio.Task[Any] | None = None) -> Callable[[], Stack]:
+    """Returns a function by which another thread reads the stack of this thread, or of its `task`."""
+    thread, greenlet = threading.get_ident(), sys.modules["greenlet"].getcurrent() if green.is_patched() else None
+
+    def read() -> Stack:
+        frames = list[FrameType]()
+        awaited: Any = task and task.get_coro()
+        if task and not getattr(awaited, "cr_running", False):
+            while frame := getattr(awaited, "cr_frame", None):
+                frames, awaited = [frame, *frames], awaited.cr_await
+        elif top := (greenlet.gr_frame if greenlet else sys._current_frames().get(thread)):
+            frames = [frame for frame, _ in walk_stack(top)]
+        return _of_handler([(of.f_code.co_filename, of.f_lineno or 1, of.f_code.co_name) for of in frames])
+
+    return read
+
+
+def in_dump(dump: bytes) -> Stack:
+    """Reads the output of `faulthandler`, which works although a handler blocks the interpreter."""
+    for thread in dump.decode("unicode_escape", "replace").split("\n\n"):
+        calls = re.findall(r'File "(.*)", line (\d+) in (.*)', thread)
+        if stack := _of_handler([(file, int(line), name) for file, line, name in calls]):
+            return stack
+    return []
+
+
+def traceback_of(stack: Stack) -> TracebackType | None:
+    def blank() -> Any:
+        yield
+
+    traceback = None
+    for file, line, name in stack:
+        code = blank.__code__.replace(co_filename=file, co_name=name, co_firstlineno=line)
+        traceback = TracebackType(traceback, FunctionType(code, {})().gi_frame, -1, line)
+    return traceback

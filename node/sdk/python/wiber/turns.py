@@ -1,0 +1,116 @@
+"""Shares the children of `--processes` among several queues, so that no job waits here for a busy child.
+
+The cluster limits each membership on its own, and an idle worker must listen to all its queues. So a job can arrive
+without a free child. Its queue then *rests*: it gives that job back as unsent, and gets no further ones. The resting
+queues take turns at the children that become free. Each joins again with a limit of so many jobs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from . import threads
+
+if TYPE_CHECKING:
+    from .lease import Lease
+
+#: A job may wait so long for a child, and a turn lasts at least so long. Among short jobs, no queue need rest.
+_PATIENCE_SECONDS = 0.1
+#: A queue that has its turn holds up the next one for at most so long: until it has joined, and then until its jobs come.
+_JOIN_SECONDS, _ARRIVAL_SECONDS = 1, 0.01
+
+
+class Seat:
+    """One membership. `stop` gives back the jobs after a receipt, and `running` has those of earlier memberships, too."""
+
+    def __init__(
+        self, running: set[Lease], concurrency: int, limit: int, has_rate: bool, stop: Callable[[str | None], None]
+    ) -> None:
+        self._running, self._concurrency, self._limit, self._stop = running, concurrency, limit, stop
+        self.has_rate, self.since = has_rate, threads.now()
+        self.has_turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        #: The unanswered deliveries in their order, each with its arrival and the receipt before it.
+        self.held: list[tuple[Lease, float, str | None]] = []
+        self._last_receipt: str | None = None
+
+    def add(self, lease: Lease) -> None:
+        self.held.append(delivery := (lease, threads.now(), self._last_receipt))
+        self._last_receipt = lease.receipt
+        lease.task.add_done_callback(lambda _: self.held.remove(delivery))
+
+    @property
+    def wanted(self) -> int:
+        return self._concurrency - len(self._running)
+
+    @property
+    def room(self) -> int:
+        return self._limit - len(self.held)
+
+    def rest(self) -> None:
+        after = self._last_receipt
+        for lease, _, before in reversed(self.held):
+            if lease.has_started or lease.receipt != after:
+                break
+            lease.withdraw()
+            after = before
+        self._stop(after)
+
+
+class Turns:
+    def __init__(self, free: Callable[[], int]) -> None:
+        self._free, self._open, self._resting = free, list[Seat](), list[Seat]()
+        self._next_turn = self._freed = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def limit(self, concurrency: int, running: int) -> int:
+        """Returns the limit of a queue that joins after a rest."""
+        return max(min(self._free(), concurrency - running), 1)
+
+    def enter(self, seat: Seat) -> None:
+        seat.since = threads.now()
+        self._open.append(seat)
+        self._next_turn = seat.since + _ARRIVAL_SECONDS
+        self.review_in(_ARRIVAL_SECONDS)
+
+    def leave(self, seat: Seat) -> None:
+        for seats in self._open, self._resting:
+            if seat in seats:
+                seats.remove(seat)
+
+    def note_free_child(self) -> None:
+        self._freed = threads.now()
+        self.review_in(0 if self._resting else _ARRIVAL_SECONDS)
+
+    def review_in(self, delay: float = _PATIENCE_SECONDS) -> None:
+        if not self._timer or self._timer.when() > threads.now() + delay:
+            if self._timer:
+                self._timer.cancel()
+            self._timer = asyncio.get_running_loop().call_later(delay, self._review)
+
+    def _review(self) -> None:
+        self._timer, now = None, threads.now()
+        long_ago, free = now - _PATIENCE_SECONDS, self._free()
+        self._rest(lambda of: any(not lease.has_started and came < long_ago for lease, came, _ in of.held))
+        # A job that goes back has used up a start of its queue's rate, so such a queue rests before it gets one.
+        self._rest(lambda of: of.has_rate and of.room > 0 and free <= 0 and self._freed < long_ago)
+        if free <= 0 and any(of.wanted > 0 for of in self._resting):
+            # Otherwise each answer would bring the next job of the same queue.
+            self._rest(lambda of: bool(of.held) and of.since < long_ago)
+        elif now >= self._next_turn:
+            # A child whose job is being answered gets the next job of that membership.
+            spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
+            self._rest(lambda of: min(spare, of.wanted) > of.room and (not of.room or spare >= of.wanted))
+            if free > 0 and (seat := next((of for of in self._resting if of.wanted > 0), None)):
+                self._resting.remove(seat)
+                self._next_turn = now + _JOIN_SECONDS
+                seat.has_turn.set_result(None)
+        if self._resting or any(of.held for of in self._open):
+            self.review_in(_ARRIVAL_SECONDS if self._resting and free > 0 else _PATIENCE_SECONDS / 2)
+
+    def _rest(self, must: Callable[[Seat], bool]) -> None:
+        for seat in list(filter(must, self._open)):
+            self._open.remove(seat)
+            self._resting.append(seat)
+            seat.rest()

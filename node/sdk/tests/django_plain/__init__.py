@@ -1,0 +1,1 @@
+"""An application of `test_django.py` that has only Wiber's own tasks."""

@@ -1,0 +1,313 @@
+"""A job does what the direct call does, or the library says why not."""
+
+import asyncio
+import collections
+import decimal
+import enum
+import functools
+import inspect
+import json
+import os
+import random
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, is_dataclass, make_dataclass
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Literal, NamedTuple, Union
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+import wiber
+from nodes import PATIENCE
+from wiber import testing
+from wiber.notices import warn_once
+
+SEEDS = int(os.environ.get("WIBER_SEEDS", "500"))
+ID, LOCAL = UUID(int=7), datetime(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=1)
+Kind = inspect.Parameter
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+
+
+class Update(pydantic.BaseModel):
+    name: str | None = None
+    email: str | None = None
+    token: UUID = pydantic.Field(default_factory=uuid4)
+
+
+class Move(Update):
+    street: str = ""
+
+
+class Order(pydantic.BaseModel, frozen=True, extra="forbid"):
+    updates: dict[str, list[Update]] = {}
+    anything: Any = None
+    hidden: int = pydantic.Field(default=0, exclude=True)
+
+
+@dataclass
+class Price:
+    amount: int
+    history: list[int] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        if self.amount > 1000:
+            raise ValueError
+        self.history.append(self.amount)
+        self.amount *= 100
+
+
+@dataclass
+class Address:
+    text: str
+
+    def __post_init__(self) -> None:
+        self.text = self.text.lower()
+
+
+class Pair(NamedTuple):
+    left: float
+
+
+def changed(value: Any, **attributes: object) -> Any:
+    vars(value).update(attributes)
+    return value
+
+
+#: These must arrive as they are, without a word.
+EXACT: dict[Any, list[Any]] = {
+    int: [0, 1, -(2**70)],
+    float: [1.0, -0.0, 1e300, 5],
+    bool: [True, False],
+    str: ["", "ü\0", "1", "1.10", str(ID), "2030-01-02", "YQ=="],
+    bytes: [b"", b"a"],
+    UUID: [ID],
+    Decimal: [Decimal("1.10"), Decimal(1)],
+    Path: [Path("1")],
+    date: [date(2030, 1, 2)],
+    datetime: [LOCAL, LOCAL.replace(tzinfo=None), LOCAL.astimezone(timezone.utc)],
+    timedelta: [timedelta(seconds=1), timedelta(days=-3, microseconds=1)],
+    Level: [Level.LOW],
+    Literal["1", 1]: ["1", 1],
+    Pair: [Pair(1), Pair(1.5)],
+    Price: [Price(0), Price(5), Price(500)],
+    Address: [Address("A"), changed(Address("a"), text="A")],
+    Update: [Update(), Update(name="A"), Update(email=None)],
+    Order: [Order(), Order(updates={"a/b": [Update(name="A"), Move(street="B"), Move()]})],
+    Any: [None, {"a": [1, 1.0, "1"]}],
+}
+#: These may be refused or warned of.
+DOUBTFUL: dict[Any, list[Any]] = {
+    int: [Level.LOW, True],
+    float: [2**70 + 1, float("inf")],
+    str: [type("Safe", (str,), {})("a")],
+    timedelta: [timedelta(days=10**6, microseconds=1)],
+    Address: [changed(Address("a"), further=1)],
+    Update: [Move()],
+    Order: [Order(hidden=1), Order(anything=(1,)), Order(anything=Level.LOW), Order(anything=Update())],
+    tuple[float]: [Pair(1.0)],
+    Sequence[int]: [range(2), collections.deque([1])],
+    dict[str, int]: [collections.Counter("a")],
+    dict[UUID | str, int]: [{ID: 1, str(ID): 2}, {str(ID): 2}],
+    Any: [(1,), {1: 2}],
+}
+
+
+def shown(value: Any) -> Any:
+    """Returns what a function can observe of a value."""
+    if isinstance(value, pydantic.BaseModel) or is_dataclass(value):
+        return type(value), shown(sorted(vars(value).items())), getattr(value, "model_fields_set", None)
+    if isinstance(value, list | tuple | dict):
+        return type(value), list(map(shown, value.items() if isinstance(value, dict) else value))
+    return type(value), sorted(map(repr, value)) if isinstance(value, set) else repr(value)
+
+
+def some_type(pick: random.Random, leaves: dict[Any, list[Any]], depth: int = 3) -> tuple[Any, Callable[[], Any]]:
+    """Returns an annotation, and a function that makes its values."""
+    if depth == 0 or pick.random() < 0.4:
+        leaf = pick.choice(list(leaves))
+        return leaf, lambda: pick.choice(leaves[leaf])
+    (one, make), (other, make_other) = some_type(pick, leaves, depth - 1), some_type(pick, EXACT, depth - 1)
+    key = pick.choice([str, int, UUID, date, Level])
+    of: Any = lambda kind, *hints: kind[hints]
+
+    def some() -> list[Any]:
+        return [make() for _ in range(pick.randrange(3))]
+
+    match pick.randrange(9):
+        case 0:
+            return of(list, one), some
+        case 1:
+            return of(Sequence, one), lambda: pick.choice([list, tuple])(some())
+        case 2:
+            return of(tuple, one, other), lambda: (make(), make_other())
+        case 3:
+            return of(dict, key, one), lambda: {pick.choice(EXACT[key]): value for value in some()}
+        case 4:
+            return of(set, key | float | str), lambda: {pick.choice(EXACT[kind]) for kind in (key, float, str)}
+        case 5:
+            box = make_dataclass("Box", [("one", one), ("other", other)], frozen=True, slots=False)
+            return box, lambda: box(make(), make_other())
+    return of(Union, one, other, None), lambda: pick.choice([make(), make_other()] * 2 + [None])
+
+
+def some_call(pick: random.Random, leaves: dict[Any, list[Any]]) -> tuple[Any, list[Any], dict[str, Any]]:
+    """Returns a function that gives back what it or its decorator has got, and arguments for it."""
+    kinds: list[Any] = pick.choices(
+        [Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD, Kind.KEYWORD_ONLY], [1, 4, 1], k=3
+    )
+    kinds += [kind for kind in (Kind.VAR_POSITIONAL, Kind.VAR_KEYWORD) if pick.random() < 0.3]
+    parameters, hints, args, named, required = [], {}, list[Any](), list[Any](), pick.randrange(4)
+    for at, kind in enumerate(sorted(kinds)):
+        name, is_next = f"p{at}", len(args) == at
+        hints[name], make = some_type(pick, leaves if at == 0 else EXACT)
+        has_default = at >= required and kind not in (Kind.VAR_POSITIONAL, Kind.VAR_KEYWORD)
+        parameters.append(Kind(name, kind, default="default" if has_default else Kind.empty))
+        if has_default and pick.random() < 0.3:
+            continue
+        if kind is Kind.VAR_KEYWORD:
+            named += [("z", make()), (name, make())]
+        elif kind in (Kind.POSITIONAL_ONLY, Kind.VAR_POSITIONAL):
+            args += [make()] if is_next else []
+        elif is_next and kind is not Kind.KEYWORD_ONLY and pick.random() < 0.7:
+            args.append(make())
+        else:
+            named.append((name, make()))
+    names: dict[str, Any] = {"__name__": "app"}
+    exec(f"def function{inspect.Signature(parameters)}: return locals()", names)  # noqa: S102
+    (function := names["function"]).__annotations__ = hints
+    decorated = functools.wraps(function)(lambda *args, **kwargs: (args, kwargs, function(*args, **kwargs)))
+    return pick.choice([function, decorated]), args, dict(pick.sample(named, len(named)))
+
+
+def run(task: wiber.Task[..., Any], message: wiber.Message) -> Any:
+    return wiber.Worker(task.queue)(testing.make_job(json.loads(message.body), headers=message.headers))
+
+
+def echo_of(hint: Any) -> wiber.Task[..., Any]:
+    def echo(value: object) -> object:
+        return value
+
+    echo.__annotations__ = {"value": hint, "return": hint}
+    return wiber.Queue("q").task(echo)
+
+
+@pytest.mark.parametrize("leaves", [EXACT, DOUBTFUL], ids=["exact", "doubtful"])
+def test_a_job_gets_what_the_direct_call_gets(leaves: dict[Any, list[Any]], caplog: pytest.LogCaptureFixture) -> None:
+    for seed in range(SEEDS):
+        warn_once.cache_clear()
+        caplog.clear()
+        function, args, kwargs = some_call(random.Random(seed), leaves)
+        task, direct = wiber.Queue("q").task(function), shown(function(*args, **kwargs))
+        try:
+            message = task.message(*args, **kwargs)
+        except TypeError:
+            assert leaves is DOUBTFUL, seed
+            continue
+        assert shown(function(*args, **kwargs)) == direct, seed
+        if not (leaves is DOUBTFUL and caplog.messages):
+            assert (shown(run(task, message)), caplog.messages) == (direct, []), (seed, function.__annotations__)
+
+
+def test_a_result_arrives_as_it_is_or_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    for seed in range(SEEDS):
+        warn_once.cache_clear()
+        caplog.clear()
+        hint, make = some_type(random.Random(seed), EXACT)
+        task, value = echo_of(hint), make()
+        try:
+            read = task._load_result(json.loads(json.dumps(task._dump_result(value))))
+        except (TypeError, wiber.ResultMissing):
+            # Without a note, a value that its own constructor refuses is an error.
+            assert repr(Price(500)) in repr(value), seed
+            continue
+        has_float = any(name in str(hint) for name in ("float", "Pair", "Box"))
+        assert caplog.messages or (read == value if has_float else shown(read) == shown(value)), (seed, hint)
+
+
+def test_arguments_steps_and_results_keep_their_values_in_a_cluster(new_queue: str) -> None:
+    queue = wiber.Queue(new_queue, max_deliveries=1)
+
+    @queue.task
+    def bill(price: Price, ids: list[UUID | str], updates: list[Update]) -> tuple[Price, list[UUID | str]]:
+        assert all(update.model_fields_set == {"name"} for update in updates)
+        return wiber.current_job().step("price", lambda: price, returns=Price), ids
+
+    with wiber.Worker(queue):
+        job = bill.enqueue(Price(5), [ID, str(ID)], [Update(name="A")] * 500)
+        assert job.result(PATIENCE) == (Price(5), [ID, str(ID)])
+
+
+def test_notes_without_room_are_warned_of(caplog: pytest.LogCaptureFixture) -> None:
+    assert "job-call" not in echo_of(list[Update]).message([Update()] * 3000).headers
+    assert "a large call" in caplog.text and "fields marked as set" in caplog.text
+
+
+def test_notes_stay_with_their_call_and_change_no_data(wiber_enqueued: testing.Captured) -> None:
+    (task := echo_of(UUID | str)).enqueue(str(ID))
+    task.options(headers=task.message(str(ID)).headers).enqueue(ID)
+    assert [job.data for job in wiber_enqueued] == [{"value": str(ID)}] * 2 and not wiber_enqueued[0].options
+    assert wiber_enqueued.of(task) == [{"value": str(ID)}, {"value": ID}]
+
+
+@pytest.mark.parametrize(
+    ("hint", "sent", "expected", "warning"),
+    [
+        (Price, {"amount": 5, "history": []}, changed(Price(0), amount=5, history=[]), "converted already"),
+        (Address, {"text": "A"}, Address("a"), ""),
+        (Update, {"name": None, "email": None, "token": str(ID), "new": 1}, Update(token=ID), "unknown fields"),
+    ],
+)
+def test_a_job_without_notes_runs(
+    hint: Any, sent: Any, expected: Any, warning: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    warn_once.cache_clear()
+    task = echo_of(hint)
+    assert run(task, task.queue.message({"value": sent}, name=task.name)) == expected
+    assert warning in caplog.text and bool(warning) == bool(caplog.text)
+
+
+def test_the_data_of_another_version_gets_further_attempts(new_queue: str) -> None:
+    queue, attempts = wiber.Queue(new_queue, max_deliveries=2, backoff=[0]), []
+
+    @queue.task(name="old")
+    def old(value: Level | Order | list[Pair] | Literal["a"]) -> None:
+        wiber.current_job().wait("go", returns=Pair)
+
+    newer = [{"value": value} for value in (2, "b", {"new": 1}, [{"left": 1, "new": 1}], "a")]
+    jobs = queue.enqueue_many([{}, {"value": 1, "new": 1}, *newer], name="old")
+    jobs[-1].signal("go", {"left": 1, "new": 1})
+    with wiber.Worker(queue, on_dead=lambda job, _: attempts.append(job.attempt)):
+        for job in jobs:
+            with pytest.raises(wiber.JobFailed, match="does not fit"):
+                job.result(PATIENCE)
+    assert attempts == [2] * len(jobs)
+
+
+def test_each_attempt_rounds_as_the_program_does(new_queue: str) -> None:
+    queue = wiber.Queue(new_queue)
+
+    @queue.task
+    def plain() -> Decimal:
+        rounded = Decimal("2.5").quantize(Decimal(1))
+        decimal.getcontext().rounding = decimal.ROUND_DOWN
+        return rounded
+
+    @queue.task
+    async def awaited() -> Decimal:
+        return await asyncio.to_thread(plain)
+
+    with decimal.localcontext(decimal.Context(rounding=decimal.ROUND_HALF_UP)), wiber.Worker(queue):
+        assert [task.enqueue().result(PATIENCE) for task in (plain, awaited) * 2] == [3] * 4
+
+
+def test_a_text_that_comes_only_in_base64_is_text() -> None:
+    fields = {"topic": "t", "id": "a", "offset": 1, "logical_time": 1, "text": ""}
+    for kind, data, value in ("text/plain", "YQA=", "a\0"), ("image/png", "YQA=", b"a\0"), ("", "/w==", b"\xff"):
+        record = wiber.Record({**fields, "data": data, "headers": {"content-type": kind}})
+        assert (record.data, record.text) == (value, "a\0" if kind else "")
