@@ -9,6 +9,7 @@
 
 mod cut_file;
 mod file;
+mod locators;
 mod open;
 mod rebuild;
 mod room;
@@ -33,6 +34,7 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
 pub(crate) use cut_file::{is_lost_cut, lost_cut, read_cut_part, replace_closed_cut};
+pub(crate) use locators::{Draft, Locator, Row, TopicHash};
 pub(crate) use open::{Opened, open, saved_end};
 pub(crate) use writer::IndexWriter;
 
@@ -93,6 +95,7 @@ pub(crate) struct Index {
     is_snapshot_refused: AtomicBool,
     /// The segments whose tables are cached, each with its first log index. The most recently read segment is last.
     cached: Mutex<Vec<(u64, Tables)>>,
+    pub locators: locators::Locators,
 }
 
 /// The snapshot on disk, and the disk space that is reserved for the next one.
@@ -298,12 +301,16 @@ impl Index {
 
     /// Deletes the files of all segments that begin at or before `log_index`.
     fn delete_segments(&self, log_index: u64) -> io::Result<()> {
+        let had_locators = self.delete_locators(log_index)?;
         let firsts = self.saved_segments()?;
-        self.remove(firsts.into_iter().filter(|first| *first <= log_index))
+        self.remove(
+            firsts.into_iter().filter(|first| *first <= log_index),
+            had_locators,
+        )
     }
 
-    fn remove(&self, firsts: impl Iterator<Item = u64>) -> io::Result<()> {
-        let mut removed = false;
+    /// Deletes segments durably. If the caller has `removed` other files, that becomes durable, too.
+    fn remove(&self, firsts: impl Iterator<Item = u64>, mut removed: bool) -> io::Result<()> {
         for first in firsts {
             let path = self.dir.join(segment_file_name(first));
             self.disk

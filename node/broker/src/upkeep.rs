@@ -4,6 +4,7 @@ pub(crate) mod agreement;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
 pub(crate) mod leader_tasks;
+pub(crate) mod locators;
 pub(crate) mod log_format;
 pub(crate) mod purge;
 pub(crate) mod retention;

@@ -30,7 +30,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
 use self::form::{Names, put_record, read_record, read_with_sender};
-pub use self::skim::{Head, Skimmed};
+pub use self::skim::{Head, Skimmed, Undecoded};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},

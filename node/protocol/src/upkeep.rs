@@ -288,12 +288,22 @@ impl Chunk {
 /// A [`Copied`] whose record is not decoded.
 pub struct CopyPlace {
     pub origin: Origin,
-    term: u64,
+    pub term: u64,
     pub offset: u64,
     position: usize,
 }
 
 impl CopyPlace {
+    /// Splits a chunk into the places of its records, and the encoded batch with which the entry ends.
+    pub fn of_chunk(entry: &Entry) -> Result<(Vec<Self>, Bytes), DecodeError> {
+        let mut reader = Reader::new(entry.payload());
+        if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != CHUNK {
+            return Err(DecodeError::unknown("log index of a chunk", entry.log_id.index));
+        }
+        let (.., places) = read_places(&mut reader)?;
+        Ok((places, reader.rest()))
+    }
+
     fn with(&self, record: Record) -> Copied {
         Copied {
             origin: self.origin,
@@ -338,13 +348,9 @@ pub struct SkimmedChunk {
 
 impl SkimmedChunk {
     pub fn new(entry: &Entry, topic: &str) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(entry.payload());
-        if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != CHUNK {
-            return Err(DecodeError::unknown("log index of a chunk", entry.log_id.index));
-        }
-        let (.., places) = read_places(&mut reader)?;
+        let (places, batch) = CopyPlace::of_chunk(entry)?;
         let mut positions = Vec::with_capacity(places.len());
-        let batch = Skimmed::new(reader.rest(), topic, |_, bytes| {
+        let batch = Skimmed::new(batch, topic, |_, bytes| {
             positions.push(bytes.map(|bytes| bytes.start));
         })?;
         check_count(&places, positions.len())?;

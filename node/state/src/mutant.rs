@@ -86,6 +86,8 @@ pub enum Mutant {
     SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
+    /// A record that is read without the rest of its log entry is not compared with its checksum.
+    LocatedRecordUnchecked,
     /// No disk space is reserved for the records that cleaning must copy.
     NoRoomToClean,
     /// An erasure does not start a new log file, so the deleted records stay on disk in the current file.
@@ -189,6 +191,8 @@ pub enum Mutant {
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,
+    /// A cancellation forgets that it asks to kill the handler's process.
+    KillForgotten,
     /// A program's first use of a queue overwrites the operator's settings with those in the program's code.
     StartUndoesOperator,
     /// A worker's claim to report a crashed job expires at once, so a second worker can claim the same crash.
@@ -215,6 +219,8 @@ pub enum Mutant {
     NotesMatchPatterns,
     /// A read marker is written without the condition that no other write came first.
     MarkerUnconditional,
+    /// A read marker is stored although its conversation was deleted meanwhile.
+    LateMarkerStored,
     /// If the node that delivered an isolated job fails, the job counts towards `max_running` for ever.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.
@@ -241,6 +247,16 @@ pub enum Mutant {
     ChildKeepsNoResult,
     /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
     ParkedJobLosesName,
+    /// A job with a unique name goes to sleep although its handler has asked to end first.
+    SleepBeforeCleanup,
+    /// The retry of a parent covers only the join that its last error names.
+    RetryCoversOneJoin,
+    /// A child may delete its own parent through `keep_per_key`.
+    ChildDisplacesParent,
+    /// A join ends only when its parent runs again.
+    JoinEndsLate,
+    /// A full disk drops the result of a child as soon as any other.
+    AwaitedResultGoesFirst,
     /// A dead job frees its key in spite of `on_exhausted: hold`.
     DeadJobFreesKey,
     /// Violates the given invariant: applying an entry skips one of the updates that maintain it.

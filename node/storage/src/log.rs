@@ -4,6 +4,7 @@
 
 mod check;
 mod mark;
+mod places;
 mod read;
 mod small_files;
 mod space;
@@ -34,6 +35,7 @@ use crate::{
     writer_thread,
 };
 
+pub use self::places::Place;
 pub use self::{
     check::{Scrubbed, is_damage},
     space::{Loan, Reserved},

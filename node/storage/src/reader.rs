@@ -3,7 +3,7 @@
 //! The reader starts at a known frame and skips the frames before the first requested entry. The returned entries are
 //! parts of the read buffer, not copies.
 
-use std::{io, ops::Range, path::Path};
+use std::{io, path::Path};
 
 use bytes::Bytes;
 
@@ -65,13 +65,13 @@ impl<'a> FrameRange<'a> {
         }
     }
 
-    fn mismatch(&self, position: u64, mismatch: &Mismatch) -> io::Error {
+    pub(crate) fn mismatch(&self, position: u64, mismatch: &Mismatch) -> io::Error {
         let (file, expected, found) = (self.path.display(), &mismatch.expected, &mismatch.found);
         let text = format!("{file} is damaged at byte {position}: expected {expected}, found {found}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 
-    fn read(&self, file: &dyn DiskFile, position: u64, len: usize) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, file: &dyn DiskFile, position: u64, len: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.end_position.saturating_sub(position)).unwrap_or(usize::MAX);
         if left < FRAME_HEADER_BYTES {
             let mismatch = Mismatch::new(
@@ -153,23 +153,13 @@ pub(crate) fn read_entries(
     Ok(entries)
 }
 
-/// Reads a range of the bytes of the entry `index`, and does not check them.
-pub(crate) fn read_within(
-    file: &dyn DiskFile,
-    range: FrameRange<'_>,
-    index: u64,
-    bytes: Range<usize>,
-) -> io::Result<Bytes> {
-    let frame = if index > range.index {
-        find_end_of(file, range, index - 1)?.0
+/// Returns the position at which the frame of the entry `index` begins.
+pub(crate) fn find_start_of(file: &dyn DiskFile, range: FrameRange<'_>, index: u64) -> io::Result<u64> {
+    if index > range.index {
+        Ok(find_end_of(file, range, index - 1)?.0)
     } else {
-        range.position
-    };
-    range.read(
-        file,
-        frame + (FRAME_HEADER_BYTES + bytes.start) as u64,
-        bytes.len(),
-    )
+        Ok(range.position)
+    }
 }
 
 /// Returns the position at which the frame of the entry `index` ends, and the header of this frame.

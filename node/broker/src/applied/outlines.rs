@@ -97,6 +97,11 @@ impl Outlines {
         self.chunks.put(key, chunk.detach(), chunk.into());
     }
 
+    /// Returns whether [`Self::directory`] would have to search the entry.
+    pub(crate) fn lacks_directory(&self, entry: &Entry) -> bool {
+        Directory::is_needed_for(entry) && self.directories.get(&entry.log_id.index).is_none()
+    }
+
     /// Returns the directory of the entry's topics, and caches it. `None` if the entry has too few topics to need one.
     pub(crate) fn directory(
         &self,

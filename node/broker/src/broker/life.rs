@@ -25,7 +25,7 @@ use crate::{
     read::catch_up,
     replica::Replica,
     report::{raft_events, slowness},
-    upkeep::{leader_tasks::Scheduler, retention},
+    upkeep::{leader_tasks::Scheduler, locators, retention},
 };
 
 /// The error of a node that cannot open its log or its index.
@@ -171,6 +171,7 @@ impl Broker {
         spawn_until(ended, scrubber::run(files.clone()));
         spawn_until(ended, files.run());
         spawn_until(ended, catch_up::run(replica()));
+        spawn_until(ended, locators::run(replica()));
         spawn_until(
             ended,
             hung_disk::watch(

@@ -235,7 +235,7 @@ impl Header {
     }
 }
 
-fn checksum(what: &'static str, expected: u32, found: u32) -> Damage {
+pub(super) fn checksum(what: &'static str, expected: u32, found: u32) -> Damage {
     Damage::Bad(DecodeError::Checksum {
         what,
         expected,

@@ -15,7 +15,7 @@ use wiber_state::{Job, Purpose, SavedState, SegmentChanges, SegmentMeta, Snapsho
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{
-    Damage, Index, Written, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, remembered_ids,
+    Damage, Index, Written, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators, remembered_ids,
     segment_file_name,
 };
 
@@ -54,8 +54,10 @@ pub(crate) fn open(
     disk.create_dir_all(&dir)
         .map_err(|e| at(&dir, "cannot create", &e))?;
     for name in disk.list(&dir).map_err(|e| at(&dir, "cannot list", &e))? {
-        let path = dir.join(name);
-        if path.extension().is_some_and(|of| of == TEMPORARY_EXTENSION) {
+        let path = dir.join(&name);
+        if locators::first_index_in_name(&name).is_none()
+            && path.extension().is_some_and(|of| of == TEMPORARY_EXTENSION)
+        {
             disk.unlink(&path).map_err(|e| at(&path, "cannot delete", &e))?;
         }
     }
@@ -80,6 +82,7 @@ pub(crate) fn open(
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
         cached: Mutex::new(Vec::new()),
+        locators: locators::Locators::default(),
     };
     let snapshot = match index.open_cut() {
         Err(error) if is_lost_cut(&error) => return Err(io::Error::other(format!("{error}; {REBUILD}"))),
@@ -87,6 +90,7 @@ pub(crate) fn open(
     };
     let (cut, mut dropped) = (snapshot.checkpoint.applied, Vec::new());
     let mut state = index.restore(snapshot, &mut dropped)?;
+    index.open_locators(cut.map_or(0, |cut| cut.index + 1))?;
     let mut written = Written {
         cut: cut.map(|cut| cut.index),
         ..Written::default()
@@ -160,7 +164,7 @@ impl Index {
             }
             useless.push(first);
         }
-        self.remove(useless.into_iter())?;
+        self.remove(useless.into_iter(), false)?;
         let firsts: Vec<u64> = metas.iter().map(|meta| meta.first_index).collect();
         let ids = remembered_ids(
             self.limits.window,

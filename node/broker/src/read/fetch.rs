@@ -1,6 +1,6 @@
 //! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
 //!
-//! Records that cleaning has copied are read from their chunks.
+//! Records that cleaning has copied are read from their chunks. Where a locator has a record, only the record is read.
 //!
 //! Entries in memory are read at once. Files are read on the blocking pool.
 
@@ -68,6 +68,14 @@ pub(crate) enum OnDamage {
     Fail,
 }
 
+/// Who reads a page.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Client,
+    /// A delivery uses no locator. It loads and caches whole entries, because the next job is often in the same one.
+    Delivery(OnDamage),
+}
+
 impl Replica {
     /// Returns the stored records of `topic` from `offset` on, at most `limit` records. Stops when the records reach
     /// `max_bytes`. Returns no records only if the topic has none at or after `offset`.
@@ -92,21 +100,29 @@ impl Replica {
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.query_or(OnDamage::AwaitRepair, query, max_bytes).await
+        self.query_for(Purpose::Client, query, max_bytes).await
     }
 
-    /// Like [`Self::query`], but `on_damage` decides whether a read of a damaged file waits for the repair or fails.
+    /// Like [`Self::query`], for a delivery. `on_damage` decides whether a read of a damaged file waits for the repair.
     pub(crate) async fn query_or(
         &self,
         on_damage: OnDamage,
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        self.query_for(Purpose::Delivery(on_damage), query, max_bytes)
+            .await
+    }
+
+    async fn query_for(
+        &self,
+        purpose: Purpose,
+        query: &Query<'_>,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
         loop {
             let selection = self.select(query).await?;
-            let (records, unread) = self
-                .read_page(query.topic, selection, max_bytes, on_damage)
-                .await?;
+            let (records, unread) = self.read_page(query.topic, selection, max_bytes, purpose).await?;
             if !records.is_empty() || unread.is_empty() {
                 return Ok((records, unread));
             }
@@ -130,8 +146,7 @@ impl Replica {
         selection: Selection,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.read_page(topic, selection, max_bytes, OnDamage::AwaitRepair)
-            .await
+        self.read_page(topic, selection, max_bytes, Purpose::Client).await
     }
 
     async fn read_page(
@@ -139,13 +154,18 @@ impl Replica {
         topic: &str,
         selection: Selection,
         max_bytes: usize,
-        on_damage: OnDamage,
+        purpose: Purpose,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
         if selection.is_empty() {
             share_thread().await;
             return Ok((Vec::new(), selection));
         }
-        let page = Page::new(topic, selection, max_bytes, self.outlines.clone());
+        let (index, on_damage) = match purpose {
+            Purpose::Client => (Some(self.index.clone()), OnDamage::AwaitRepair),
+            Purpose::Delivery(on_damage) => (None, on_damage),
+        };
+        let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
+        page.index = index;
         let page = self.fill_page(topic, page, on_damage).await?;
         Ok((page.records, page.unread))
     }

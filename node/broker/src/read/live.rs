@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
 use wiber_protocol::{
     entry::Entry,
     record::Origin,
     upkeep::{Copied, Upkeep},
 };
-use wiber_state::{Change, ChunkPlace, Committed, NoteAt, State, next_lamport};
+use wiber_state::{Change, ChunkPlace, Committed, EntryNote, NoteAt, State, Tables, next_lamport};
 use wiber_storage::{Log, StoredEntry};
 
 use crate::{index::Index, replica::Replica};
@@ -72,6 +72,34 @@ impl LiveReader {
         }
     }
 
+    /// Returns the note of an applied entry, with the locked state. If the entry's index segment is sealed, `tables` has
+    /// that segment's tables afterwards.
+    pub(crate) fn note(
+        &self,
+        log_index: u64,
+        tables: &mut Option<Tables>,
+    ) -> io::Result<(RwLockReadGuard<'_, State>, EntryNote)> {
+        // Look up the entry in the index. If that needs an index file, release the state's lock to read the file. Then
+        // repeat the lookup, because the state may have changed meanwhile.
+        let (state, note) = loop {
+            let state = self.state.read();
+            if log_index < state.index.first_index() {
+                return Err(deleted(log_index));
+            }
+            match (state.note(log_index), &*tables) {
+                (NoteAt::IndexSegment(segment), None) => {
+                    drop(state);
+                    *tables = Some(self.index.tables_of(segment)?);
+                }
+                (NoteAt::IndexSegment(_), Some(tables)) => break (state, tables.note(log_index)),
+                (NoteAt::Here(note), _) => break (state, Some(note)),
+                (NoteAt::Beyond { .. }, _) => break (state, None),
+            }
+        };
+        let note = note.ok_or_else(|| invalid(format!("the index lacks log entry {log_index}")))?;
+        Ok((state, note))
+    }
+
     /// Returns the live records of `entry`, including delayed records, but no copies made by cleaning. The entry must
     /// already be applied. Fails with `NotFound` if the entry was deleted in the meantime.
     pub(crate) fn in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
@@ -80,24 +108,7 @@ impl LiveReader {
         };
         let log_index = entry.log_id.index;
         let mut tables = None;
-        // Look up the entry in the index. If that needs an index file, release the state's lock to read the file. Then
-        // repeat the lookup, because the state may have changed meanwhile.
-        let (state, note) = loop {
-            let state = self.state.read();
-            if log_index < state.index.first_index() {
-                return Err(deleted(log_index));
-            }
-            match (state.note(log_index), &tables) {
-                (NoteAt::IndexSegment(segment), None) => {
-                    drop(state);
-                    tables = Some(self.index.tables_of(segment)?);
-                }
-                (NoteAt::IndexSegment(_), Some(tables)) => break (state, tables.note(log_index)),
-                (NoteAt::Here(note), _) => break (state, Some(note)),
-                (NoteAt::Beyond { .. }, _) => break (state, None),
-            }
-        };
-        let note = note.ok_or_else(|| invalid(format!("the index lacks log entry {log_index}")))?;
+        let (state, note) = self.note(log_index, &mut tables)?;
         let (mut lamport, mut next_offsets, mut live) = (note.lamport_before, BTreeMap::new(), Vec::new());
         for (ordinal, record) in (0_u32..).zip(batch.records) {
             let origin = Origin { log_index, ordinal };
@@ -133,13 +144,13 @@ fn decode(first: u64, read: Vec<StoredEntry>) -> io::Result<Vec<Entry>> {
         .collect()
 }
 
-fn deleted(log_index: u64) -> io::Error {
+pub(crate) fn deleted(log_index: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         format!("log entry {log_index} is deleted"),
     )
 }
 
-fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+pub(crate) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

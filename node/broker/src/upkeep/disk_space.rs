@@ -140,7 +140,7 @@ fn reserve_for_work(replica: &Replica) -> u64 {
 impl DiskSpace {
     /// Returns whether disk space is scarce: `room_bytes` is below 1 GiB, which is 64 times the log's fixed reserve.
     /// Log files must then be small, so that cleaning has the space to copy a whole file.
-    fn is_scarce(&self, room_bytes: u64) -> bool {
+    pub(super) fn is_scarce(&self, room_bytes: u64) -> bool {
         room_bytes < 64 * self.log.reserve_bytes()
     }
 

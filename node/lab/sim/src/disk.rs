@@ -106,13 +106,14 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries, the
+/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries, locators, the
 /// small files beside the log and their folder, because the node replaces them as a whole, and can do so again later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());
     let is_summary = path.extension().is_some_and(|extension| extension == "sum");
-    is_folder || is_summary || matches!(name, Some("lamport" | "peers" | "identity"))
+    let is_locator = path.to_string_lossy().contains(".locator.");
+    is_folder || is_summary || is_locator || matches!(name, Some("lamport" | "peers" | "identity"))
 }
 
 struct SimFile {

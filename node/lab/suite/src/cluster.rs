@@ -219,7 +219,12 @@ impl Cluster {
     /// Returns the size of the files in a folder of the first node, without the space that they reserve.
     pub(super) fn disk_bytes(&self, folder: &str) -> anyhow::Result<u64> {
         let files = fs::read_dir(self.data_root().join(&self.nodes[0].id).join(folder))?;
-        files.map(|file| Ok(file?.metadata()?.len())).sum()
+        let size = |file: std::io::Result<fs::DirEntry>| match file?.metadata() {
+            // The node has just deleted the file.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(0),
+            found => Ok(found?.len()),
+        };
+        files.map(size).sum()
     }
 
     /// Returns the processor time that each running node has used so far. Empty if the system does not report it.

@@ -46,6 +46,14 @@ fn parse_processor_time(stat: &str) -> Option<Duration> {
     Some(TICK * user.checked_add(system)?)
 }
 
+/// The bytes that a process has read from files, cached or not. Available on Linux only.
+pub(super) fn read_bytes(pid: u32) -> Option<u64> {
+    let counts = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    counts
+        .lines()
+        .find_map(|line| line.strip_prefix("rchar: ")?.parse().ok())
+}
+
 /// The number of processors that this process may use.
 pub(super) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)

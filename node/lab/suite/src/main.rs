@@ -8,6 +8,7 @@ mod applications;
 mod clocks;
 mod cluster;
 mod conn;
+mod conversations;
 mod failover;
 mod figures;
 mod floor;
@@ -77,7 +78,7 @@ struct SuiteOptions {
     /// Another wiber-node, as a further column of the rows `jobs`, `jetstream` and `applications`
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
-    /// In the row `jobs`, only the loads with this in their names, for example to profile one
+    /// In the rows `jobs` and `conversations`, only the loads with this in their names, for example to profile one
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
 }
@@ -171,11 +172,12 @@ fn measure_session(
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    if let &[row @ (Row::Jobs | Row::Jetstream | Row::Applications)] = rows {
+    if let &[row @ (Row::Jobs | Row::Jetstream | Row::Applications | Row::Conversations)] = rows {
         say(format_args!("{}: {}", row.name(), row.about()));
         let measured = match row {
             Row::Jetstream => jetstream::measure(plan, base, home, guard, results),
             Row::Jobs => jobs::measure(plan, base, home, guard, results),
+            Row::Conversations => conversations::measure(plan, home, guard, results),
             _ => applications::measure(plan, base, home, guard, results),
         };
         if let Err(error) = measured {
@@ -210,7 +212,7 @@ fn measure_session(
             }
             Row::Groups => groups::measure(&mut bench),
             Row::Work => groups::work(&mut bench),
-            Row::Jobs | Row::Jetstream | Row::Applications => {
+            Row::Jobs | Row::Jetstream | Row::Applications | Row::Conversations => {
                 unreachable!("this row has a session of its own")
             }
             Row::History => history::measure(&mut bench),

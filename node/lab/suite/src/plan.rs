@@ -41,6 +41,8 @@ pub(super) enum Row {
     Keys,
     /// Order by key, the backlog of a locked key, and many idle groups.
     Work,
+    /// The last messages of one conversation among many.
+    Conversations,
 }
 
 impl Row {
@@ -63,6 +65,7 @@ impl Row {
             Self::Topics => "topics",
             Self::Keys => "keys",
             Self::Work => "work",
+            Self::Conversations => "conversations",
         }
     }
 
@@ -82,6 +85,7 @@ impl Row {
             Self::Applications => "eight jobs of a NATS client, on each system in turn",
             Self::Subscribers => "100 and 1,000 subscribers on one topic",
             Self::History => "many messages: reads, restarts, memory, publish speed afterwards",
+            Self::Conversations => "the last messages of one conversation among many, after a restart",
             Self::Topics => "many topics: memory, restart, publish speed afterwards",
             Self::Keys => "many keyed records: memory, restart, publish speed afterwards, cleaning",
             Self::Failover => {
@@ -112,7 +116,8 @@ impl Row {
             Self::Keys => 5,
             Self::Work => 6,
             Self::Applications => 7,
-            Self::History => 9,
+            Self::Conversations => 9,
+            Self::History => 10,
             Self::Jobs => 8,
         }
     }
@@ -155,6 +160,7 @@ pub(super) struct Plan {
     pub(super) load_limit: Duration,
     pub(super) history_messages: u64,
     pub(super) topics: u64,
+    pub(super) conversations: u64,
     /// Whether the keyed records fill enough index segments to be cleaned.
     pub(super) cleans: bool,
     pub(super) pages: usize,
@@ -194,6 +200,7 @@ impl Plan {
             load_limit: Duration::from_secs(15),
             history_messages: 10_000_000,
             topics: 1_000_000,
+            conversations: 4_000,
             cleans: scale == Scale::Full,
             pages: 200,
             subscribers: 100,
@@ -220,6 +227,7 @@ impl Plan {
                 load_limit: Duration::from_secs(10),
                 history_messages: 200_000,
                 topics: 100_000,
+                conversations: 400,
                 pages: 50,
                 subscribed_for: Duration::from_secs(3),
                 kills: 5,
@@ -242,6 +250,7 @@ impl Plan {
                 load_limit: Duration::from_secs(10),
                 history_messages: 10_000,
                 topics: 1_500,
+                conversations: 10,
                 pages: 5,
                 subscribers: 5,
                 subscribed_for: Duration::from_secs(1),
@@ -259,7 +268,7 @@ impl Plan {
         }
     }
 
-    /// Returns whether a load of the row `jobs` is wanted.
+    /// Returns whether a load of the rows `jobs` and `conversations` is wanted.
     pub(super) fn has_load(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }
@@ -268,7 +277,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=9).map(|session| {
+        let sessions = (0..=10).map(|session| {
             wanted
                 .iter()
                 .copied()

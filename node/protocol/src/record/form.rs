@@ -167,16 +167,27 @@ pub(super) fn read_record(reader: Reader, names: &[Arc<str>]) -> Result<Record, 
 
 /// `previous` is the sender of the record before this one.
 pub(super) fn read_with_sender(
-    mut reader: Reader,
+    reader: Reader,
     names: &[Arc<str>],
     previous: Option<Sender>,
+) -> Result<Record, DecodeError> {
+    read_named(reader, previous, |reader| {
+        let topic = read_name(reader, "record topic", names)?;
+        Ok((topic, read_name(reader, "record node", names)?))
+    })
+}
+
+/// Reads a record. `read_names` reads the references to its topic and its node.
+pub(super) fn read_named(
+    mut reader: Reader,
+    previous: Option<Sender>,
+    read_names: impl FnOnce(&mut Reader) -> Result<(Arc<str>, Arc<str>), DecodeError>,
 ) -> Result<Record, DecodeError> {
     let flags = reader.u8("record flags")?;
     if flags & FLAG_SENDER != 0 && flags & FLAG_SAME_SENDER != 0 {
         return Err(DecodeError::unknown("record flags", flags));
     }
-    let topic = read_name(&mut reader, "record topic", names)?;
-    let node = read_name(&mut reader, "record node", names)?;
+    let (topic, node) = read_names(&mut reader)?;
     let id = reader.string("record id")?;
     let ts_us = reader.varint("record ts")?.cast_signed();
     let corrected_us = ts_us.wrapping_add(unzigzag(reader.varint("record corrected ts")?));

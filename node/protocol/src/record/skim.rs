@@ -4,7 +4,11 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Record, form::read_record, read_counted_head, read_head};
+use super::{
+    Record,
+    form::{read_named, read_record},
+    read_counted_head, read_head,
+};
 use crate::codec::{DecodeError, Reader};
 
 /// An encoded batch, or some of its records. They can be decoded one by one.
@@ -17,7 +21,32 @@ pub struct Skimmed {
 #[derive(Clone)]
 pub struct Head {
     names: Arc<[Arc<str>]>,
-    topic: Option<u64>,
+    topic: Option<usize>,
+}
+
+/// A record of a batch that is not decoded.
+pub struct Undecoded {
+    /// The positions of the record's topic and node in [`Skimmed::names`].
+    pub topic: usize,
+    pub node: usize,
+    /// See [`Record::lamport`].
+    pub lamport: u64,
+    /// The record's place in the batch.
+    pub bytes: Range<usize>,
+}
+
+impl Undecoded {
+    /// Decodes a record without its batch, which has the names of the topic and the node.
+    pub fn decode(bytes: Bytes, topic: Arc<str>, node: Arc<str>) -> Result<Record, DecodeError> {
+        let reader = Reader::new(Reader::new(bytes).bytes("record")?);
+        let mut record = read_named(reader, None, |reader| {
+            reader.varint("record topic")?;
+            reader.varint("record node")?;
+            Ok((topic, node))
+        })?;
+        record.sender = None;
+        Ok(record)
+    }
 }
 
 impl Head {
@@ -41,11 +70,13 @@ impl Head {
     }
 
     /// Turns a visitor of one topic into one for [`Skimmed::visit`].
-    fn only_own(
-        &self,
-        mut visit: impl FnMut(u64, Option<Range<usize>>),
-    ) -> impl FnMut(u64, u64, Range<usize>) {
-        move |lamport, topic, place| visit(lamport, (Some(topic) == self.topic).then_some(place))
+    fn only_own(&self, mut visit: impl FnMut(u64, Option<Range<usize>>)) -> impl FnMut(Undecoded) {
+        move |record| {
+            visit(
+                record.lamport,
+                (Some(record.topic) == self.topic).then_some(record.bytes),
+            );
+        }
     }
 }
 
@@ -67,17 +98,29 @@ impl Skimmed {
         mut visit: impl FnMut(u64, &Arc<str>, usize),
     ) -> Result<Self, DecodeError> {
         let (skimmed, reader) = Self::begin(bytes, None)?;
-        let mut unknown = None;
-        skimmed.visit_all(reader, |lamport, topic, place| {
-            match usize::try_from(topic)
-                .ok()
-                .and_then(|at| skimmed.head.names.get(at))
-            {
-                Some(topic) => visit(lamport, topic, place.start),
-                None => unknown = Some(DecodeError::unknown("record topic", topic)),
-            }
+        skimmed.visit_all(reader, |record| {
+            visit(record.lamport, &skimmed.names()[record.topic], record.bytes.start);
         })?;
-        unknown.map_or(Ok(skimmed), Err)
+        Ok(skimmed)
+    }
+
+    /// Also returns all records of the batch.
+    pub fn with_records(bytes: Bytes) -> Result<(Self, Vec<Undecoded>), DecodeError> {
+        let (skimmed, reader) = Self::begin(bytes, None)?;
+        let mut records = Vec::with_capacity(skimmed.names().len());
+        skimmed.visit_all(reader, |record| records.push(record))?;
+        Ok((skimmed, records))
+    }
+
+    /// Returns the topics and nodes that the batch names.
+    pub fn names(&self) -> &[Arc<str>] {
+        &self.head.names
+    }
+
+    fn read_name(&self, reader: &mut Reader, what: &'static str) -> Result<usize, DecodeError> {
+        let found = reader.varint(what)?;
+        let known = usize::try_from(found).ok().filter(|at| *at < self.names().len());
+        known.ok_or(DecodeError::Unknown { what, found })
     }
 
     /// Returns the number of topics and nodes that a batch names.
@@ -90,19 +133,13 @@ impl Skimmed {
         let mut reader = Reader::new(bytes.clone());
         let (_, names) = read_head(&mut reader)?;
         let head = Head {
-            topic: topic
-                .and_then(|topic| names.iter().position(|name| **name == *topic))
-                .map(|at| at as u64),
+            topic: topic.and_then(|topic| names.iter().position(|name| **name == *topic)),
             names: names.into(),
         };
         Ok((Self { bytes, head }, reader))
     }
 
-    fn visit_all(
-        &self,
-        mut reader: Reader,
-        visit: impl FnMut(u64, u64, Range<usize>),
-    ) -> Result<(), DecodeError> {
+    fn visit_all(&self, mut reader: Reader, visit: impl FnMut(Undecoded)) -> Result<(), DecodeError> {
         let count = reader.count("batch records")?;
         match self.visit(reader, visit)? {
             found if found == count => Ok(()),
@@ -110,12 +147,8 @@ impl Skimmed {
         }
     }
 
-    /// Calls `visit` with the Lamport time, the number of the topic and the place of each record. Returns their count.
-    fn visit(
-        &self,
-        mut reader: Reader,
-        mut visit: impl FnMut(u64, u64, Range<usize>),
-    ) -> Result<usize, DecodeError> {
+    /// Calls `visit` for each record. Returns their count.
+    fn visit(&self, mut reader: Reader, mut visit: impl FnMut(Undecoded)) -> Result<usize, DecodeError> {
         let mut count = 0;
         while reader.remaining() > 0 {
             count += 1;
@@ -123,18 +156,19 @@ impl Skimmed {
             let len = reader.count("record")?;
             let behind = reader.remaining() - len;
             reader.u8("record flags")?;
-            let topic = reader.varint("record topic")?;
-            reader.varint("record node")?;
+            let topic = self.read_name(&mut reader, "record topic")?;
+            let node = self.read_name(&mut reader, "record node")?;
             let id = reader.count("record id")?;
             reader.skip("record id", id)?;
             for what in ["record ts", "record corrected ts", "record error bound"] {
                 reader.varint(what)?;
             }
-            visit(
-                reader.varint("record lamport")?,
+            visit(Undecoded {
                 topic,
-                position..self.bytes.len() - behind,
-            );
+                node,
+                lamport: reader.varint("record lamport")?,
+                bytes: position..self.bytes.len() - behind,
+            });
             reader.skip(
                 "record",
                 reader.remaining().checked_sub(behind).unwrap_or(usize::MAX),

@@ -2,7 +2,7 @@
 
 use wiber_protocol::upkeep::Copied;
 
-use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, extent::Run};
+use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, Topic, extent::Run};
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +12,26 @@ pub enum Found {
     Positions(Vec<Position>),
     /// The index segment of these records is not in memory. The caller must read it from its file.
     InFile(SegmentRange),
+}
+
+impl Topic {
+    /// See [`State::base_offset`].
+    pub fn base_offset(&self, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
+        if log_index < self.created_index {
+            return None;
+        }
+        let run = match tables {
+            None => self.growing_runs(log_index).next()?,
+            Some(tables) => {
+                let segment = tables.first_index();
+                let range = self
+                    .segment_range_from(segment)
+                    .filter(|range| range.segment == segment)?;
+                tables.runs_from(range, log_index).next()?
+            }
+        };
+        (run.log_index == log_index).then_some(run.base_offset)
+    }
 }
 
 impl State {
@@ -44,19 +64,7 @@ impl State {
     /// Returns the offset of the first record of `topic` in the entry `log_index`, or `None` if the records belong to a
     /// deleted topic. If the entry's segment is sealed, the caller must pass its `tables`.
     pub fn base_offset(&self, topic: &str, log_index: u64, tables: Option<&Tables>) -> Option<u64> {
-        let topic = self
-            .topics
-            .get(topic)
-            .filter(|topic| topic.created_index <= log_index)?;
-        let Some(tables) = tables else {
-            return Some(topic.first_offset_in_growing(log_index));
-        };
-        let segment = tables.first_index();
-        let range = topic
-            .segment_range_from(segment)
-            .filter(|range| range.segment == segment)?;
-        let run = tables.runs_from(range, log_index).next()?;
-        (run.log_index == log_index).then_some(run.base_offset)
+        self.topics.get(topic)?.base_offset(log_index, tables)
     }
 
     /// Like [`Self::find`], but returns only entries with unread records of a selection.

@@ -1,13 +1,11 @@
 //! Reads entries from memory or from the files.
 
-use std::{io, ops::Range};
-
-use bytes::Bytes;
+use std::io;
 
 use super::Log;
 use crate::{
     entry::StoredEntry,
-    reader::{FrameRange, Wanted, read_entries, read_within},
+    reader::{FrameRange, Wanted, read_entries},
     segment::{position_of, segment_path},
 };
 
@@ -41,23 +39,6 @@ impl Log {
             },
             max_bytes,
         )
-    }
-
-    /// Reads a range of an entry's bytes, which the caller must compare with a checksum of its own. May block. After `None` or
-    /// wrong bytes, [`Self::read`] gives the entry or the error.
-    pub fn read_unchecked(&self, index: u64, bytes: Range<usize>) -> Option<Bytes> {
-        let locked = self.inner.shared.lock();
-        let state = &locked.state;
-        let segment = &state.segments[position_of(&state.segments, index)?];
-        if !(state.first_index..segment.end_index).contains(&index) {
-            return None;
-        }
-        let (id, path) = (segment.id, segment_path(&self.inner.dir, segment.base_index));
-        let range = FrameRange::from(segment, &path, index);
-        drop(locked);
-        let file = self.inner.shared.open_files.get(&*self.inner.disk, id, &path);
-        file.and_then(|file| read_within(&*file, range, index, bytes))
-            .ok()
     }
 
     fn read_wanted(&self, wanted: Wanted<'_>, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {

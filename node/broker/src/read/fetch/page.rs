@@ -1,6 +1,8 @@
 //! Fills a page with selected records, from their original log entries or from a chunk. A *piece* is a byte range of an
 //! entry that can be read and cached on its own.
 
+mod located;
+
 use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use wiber_storage::Log;
 use super::{Committed, POSITIONS, READ_BYTES, damaged, hot, sieve::Sieve};
 use crate::{
     applied::outlines::{Key, Outlines},
+    index::Index,
     read::live::LiveReader,
 };
 
@@ -36,6 +39,8 @@ pub(super) struct Page {
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
     pub sieve: Option<Box<Sieve>>,
+    /// Set if the page may use this index's locators. A text search may not.
+    pub index: Option<Arc<Index>>,
 }
 
 impl Page {
@@ -47,6 +52,7 @@ impl Page {
             left_bytes: max_bytes.max(1),
             records: Vec::new(),
             sieve: None,
+            index: None,
         }
     }
 
@@ -95,12 +101,15 @@ impl Page {
             })? {
                 continue;
             }
-            let Some(bytes) = hot(log, index) else {
+            let entry = hot(log, index)
+                .map(Entry::decode_stored)
+                .transpose()
+                .map_err(damaged)?;
+            let Some(entry) = entry.filter(|entry| !self.prefers_locator(entry)) else {
                 return Ok(Some(Source::Entries(Found::Positions(
                     positions.split_off(taken),
                 ))));
             };
-            let entry = Entry::decode_stored(bytes).map_err(damaged)?;
             if let Some(directory) = self.outlines.directory(&entry, &position.note).map_err(damaged)? {
                 let topic = self.topic.clone();
                 self.add_each(|offset| directory.record(&topic, position.base_offset, offset))?;
@@ -109,6 +118,15 @@ impl Page {
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether a locator finds records faster than a search of `entry`, although that is in memory.
+    fn prefers_locator(&self, entry: &Entry) -> bool {
+        let has_rows = |index: &Arc<Index>| {
+            let locator = index.locators.covering(entry.log_id.index);
+            locator.is_some_and(|locator| !locator.is_empty())
+        };
+        self.outlines.lacks_directory(entry) && self.index.as_ref().is_some_and(has_rows)
     }
 
     /// Adds records from a cached entry or chunk. Returns how many records were added.
@@ -137,6 +155,9 @@ impl Page {
     /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if a cut has deleted that part
     /// of the log in the meantime.
     pub(super) fn add_cold(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
+        if self.add_located(reader) {
+            return Ok(());
+        }
         match source {
             Source::Chunk(place) => {
                 let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic).map_err(damaged)?;
@@ -278,16 +299,19 @@ impl Page {
         while !self.is_full()
             && let Some(record) = record_at(self.unread.next_offset())
         {
-            let committed = record.map_err(damaged)?;
-            self.unread.advance(committed.offset + 1);
+            self.add(record.map_err(damaged)?);
             count += 1;
-            if let Some(sieve) = &mut self.sieve {
-                sieve.add(committed.offset, &committed.record);
-            } else {
-                self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
-                self.records.push(committed);
-            }
         }
         Ok(count)
+    }
+
+    fn add(&mut self, committed: Committed) {
+        self.unread.advance(committed.offset + 1);
+        if let Some(sieve) = &mut self.sieve {
+            sieve.add(committed.offset, &committed.record);
+        } else {
+            self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
+            self.records.push(committed);
+        }
     }
 }

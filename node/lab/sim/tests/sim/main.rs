@@ -12,6 +12,7 @@ mod fuzz;
 mod healthy;
 mod hung_disks;
 mod imports;
+mod locators;
 mod mutants;
 mod pairs;
 mod restore_queue;

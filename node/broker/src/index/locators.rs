@@ -1,0 +1,182 @@
+//! A *locator* is a file with the place and the checksum of each record in a run of log entries. With it, a reader of one
+//! topic among many loads only that topic's records, instead of the entries around them.
+//!
+//! Locators are a cache: they are not flushed, replicated or backed up, and a read without them is only slower.
+//! `upkeep/locators.rs` writes them, and `read/fetch/page/located.rs` uses them.
+
+mod form;
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use parking_lot::Mutex;
+use wiber_folder::atomic_file::at;
+
+pub(crate) use self::form::{Draft, Locator, Row, TopicHash};
+use super::{Damage, Index, not_found};
+
+/// Releases without locators delete temporary files when they start. So after a downgrade, no locator outlives its
+/// records.
+const SUFFIX: &str = ".locator.tmp";
+
+/// The heads of the usable locators. Each covers a sealed index segment, or a part of one that was still growing.
+#[derive(Default)]
+pub(crate) struct Locators {
+    by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
+    /// Set when a reader has lacked the locator of a sealed segment.
+    pub is_missed: AtomicBool,
+}
+
+impl Locators {
+    pub(crate) fn covering(&self, log_index: u64) -> Option<Arc<Locator>> {
+        let all = self.by_first_index.lock();
+        let (_, locator) = all.range(..=log_index).next_back()?;
+        (log_index <= locator.last.index).then(|| locator.clone())
+    }
+
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.by_first_index
+            .lock()
+            .values()
+            .map(|locator| locator.file_bytes)
+            .sum()
+    }
+}
+
+/// Returns the first log index of the locator with this file name.
+pub(super) fn first_index_in_name(name: &str) -> Option<u64> {
+    name.strip_suffix(SUFFIX)?.split_once('-')?.0.parse().ok()
+}
+
+impl Index {
+    fn locator_path(&self, locator: &Locator) -> PathBuf {
+        self.dir.join(format!(
+            "{:020}-{}{SUFFIX}",
+            locator.first_index, locator.last.index
+        ))
+    }
+
+    /// Lists the files of locators, each with its first log index, in order.
+    fn locator_files(&self) -> io::Result<Vec<(u64, PathBuf)>> {
+        let names = self
+            .disk
+            .list(&self.dir)
+            .map_err(|e| at(&self.dir, "cannot list", &e))?;
+        let file = |name: &String| Some((first_index_in_name(name)?, self.dir.join(name)));
+        let mut files: Vec<_> = names.iter().filter_map(file).collect();
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    /// Loads the locators from the entry `next` on that describe this log and do not overlap. Deletes all others.
+    pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
+        for (first_index, path) in self.locator_files()? {
+            match (first_index >= next).then(|| self.read_locator(&path)) {
+                Some(Ok(locator)) => {
+                    next = locator.last.index + 1;
+                    self.locators
+                        .by_first_index
+                        .lock()
+                        .insert(first_index, locator.into());
+                    continue;
+                }
+                Some(Err(damage)) => report(&path, &damage),
+                None => {}
+            }
+            self.unlink_locator(&path)?;
+        }
+        Ok(())
+    }
+
+    fn read_locator(&self, path: &Path) -> Result<Locator, Damage> {
+        let locator = Locator::read(&*self.disk.open(path)?)?;
+        if self.locator_path(&locator) != path || self.log.hash_at(locator.last)? != locator.log_hash {
+            return Err(io::Error::other("it describes other log entries").into());
+        }
+        Ok(locator)
+    }
+
+    /// Writes a locator, which replaces those that begin within its entries. Fails with `NotFound` if a cut has deleted the
+    /// entries meanwhile.
+    pub(crate) fn save_locator(&self, draft: Draft) -> io::Result<()> {
+        let (locator, bytes) = draft.encode();
+        let written = self.writing.lock();
+        if written.cut >= Some(locator.first_index) {
+            return Err(not_found(format!("log entry {} is deleted", locator.first_index)));
+        }
+        let path = self.locator_path(&locator);
+        self.unlink_locator(&path)?;
+        if let Err(error) = self.disk.create(&path).and_then(|file| file.write_at(&bytes, 0)) {
+            self.unlink_locator(&path)?;
+            return Err(at(&path, "cannot write", &error));
+        }
+        let mut all = self.locators.by_first_index.lock();
+        let replaced: Vec<_> = all
+            .extract_if(locator.first_index..=locator.last.index, |_, _| true)
+            .collect();
+        all.insert(locator.first_index, locator.into());
+        drop(all);
+        replaced
+            .iter()
+            .try_for_each(|(_, old)| self.unlink_locator(&self.locator_path(old)))
+    }
+
+    /// Reads some of a topic's rows from `offset` on. Blocks.
+    pub(crate) fn locate(
+        &self,
+        locator: &Locator,
+        topic: TopicHash,
+        offset: u64,
+    ) -> Result<Vec<Row>, Damage> {
+        if locator.is_empty() {
+            return Ok(Vec::new());
+        }
+        locator.rows(&*self.disk.open(&self.locator_path(locator))?, topic, offset)
+    }
+
+    /// Deletes a locator with which a read has failed, so that it is written again. Does nothing if it was replaced or
+    /// deleted during the read.
+    pub(crate) fn discard_locator(&self, locator: &Arc<Locator>, damage: &Damage) {
+        let mut all = self.locators.by_first_index.lock();
+        if all
+            .get(&locator.first_index)
+            .is_some_and(|known| Arc::ptr_eq(known, locator))
+        {
+            all.remove(&locator.first_index);
+            drop(all);
+            let path = self.locator_path(locator);
+            report(&path, damage);
+            if let Err(error) = self.unlink_locator(&path) {
+                tracing::warn!(target: "storage", "{error}");
+            }
+        }
+    }
+
+    /// Deletes the locators that begin at or before `log_index`. Returns whether there were any.
+    pub(crate) fn delete_locators(&self, log_index: u64) -> io::Result<bool> {
+        self.locators
+            .by_first_index
+            .lock()
+            .retain(|first, _| *first > log_index);
+        let mut files = self.locator_files()?;
+        files.retain(|(first, _)| *first <= log_index);
+        files.iter().try_for_each(|(_, path)| self.unlink_locator(path))?;
+        Ok(!files.is_empty())
+    }
+
+    fn unlink_locator(&self, path: &Path) -> io::Result<()> {
+        match self.disk.unlink(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(path, "cannot delete", &error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn report(path: &Path, damage: &impl Display) {
+    tracing::info!(target: "storage", "rebuilding the locator {} from the log: {damage}", path.display());
+}

@@ -1,0 +1,321 @@
+//! The file format of a locator: a hash table from a topic and an offset to the record's place in the log.
+//!
+//! ```text
+//! file   = head_bytes: u32 · crc32c of head: u32 · head · { slot }* · { bucket }*
+//! head   = version · first_index · last_index · last_position · log_hash · buckets · node_count · { node: bytes }*
+//! slot   = start of the bucket, behind the slots: u32 · its length: u32 · its crc32c: u32
+//! bucket = { row }*
+//! row    = tag: u32 · crc32c: u32 · offset · index - first_index · position · start · length · lamport_gain
+//!        · term · index - address · node
+//! ```
+//!
+//! Fields without a type are varints. The file has no topic's name. A salted hash of the name chooses the bucket, gives
+//! the row's `tag`, and starts the record's checksum. So the row of another topic passes only if 64 bits collide.
+
+use std::{io, ops::Range, sync::Arc};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_bytes, put_varints},
+    ids::LogId,
+};
+use wiber_storage::{DiskFile, Place};
+
+use crate::index::{Damage, file::checksum};
+
+const VERSION: u64 = 1;
+const PREFIX_BYTES: u32 = 8;
+const SLOT_BYTES: u32 = 12;
+/// So many consecutive offsets of a topic share a bucket.
+const BLOCK_OFFSETS: u64 = 64;
+/// The average number of rows in a bucket.
+const BUCKET_ROWS: usize = 16;
+
+/// The hash of a topic in one locator.
+#[derive(Clone, Copy)]
+pub(crate) struct TopicHash {
+    pub tag: u32,
+    bucket: u32,
+    checksum: u32,
+}
+
+impl TopicHash {
+    /// Returns the checksum of one of the topic's encoded records.
+    pub(crate) fn checksum(self, record: &[u8]) -> u32 {
+        crc32c::crc32c_append(self.checksum, record)
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "it is a hash")]
+    fn of_block(self, offset: u64) -> u32 {
+        self.bucket.wrapping_add((offset / BLOCK_OFFSETS) as u32)
+    }
+}
+
+/// What a reader needs besides a record's own bytes.
+pub(crate) struct Row {
+    pub offset: u64,
+    /// The entry that has the record now, and the record's bytes in that entry.
+    pub place: Place,
+    pub bytes: Range<usize>,
+    pub checksum: u32,
+    /// The final Lamport time minus the one in the record.
+    pub lamport_gain: u64,
+    /// The entry to which the record was first written.
+    pub origin: LogId,
+    /// The position of the record's node in [`Locator::nodes`].
+    pub node: usize,
+}
+
+/// The head of a locator's file.
+#[derive(Default)]
+pub(crate) struct Locator {
+    pub first_index: u64,
+    pub last: Place,
+    /// The hash of the log up to `last`. It tells whether the file describes this log, and is the salt of all hashes.
+    pub log_hash: u64,
+    pub nodes: Vec<Arc<str>>,
+    pub file_bytes: u64,
+    buckets: u32,
+    head_bytes: u32,
+}
+
+impl Locator {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.buckets == 0
+    }
+
+    /// `created_index` tells the topic from a deleted one with the same name.
+    pub(crate) fn hash(&self, topic: &str, created_index: u64) -> TopicHash {
+        let mut key = [0; blake3::KEY_LEN];
+        key[..8].copy_from_slice(&self.log_hash.to_le_bytes());
+        key[8..16].copy_from_slice(&created_index.to_le_bytes());
+        let hash = blake3::keyed_hash(&key, topic.as_bytes());
+        let mut words = &hash.as_bytes()[..];
+        TopicHash {
+            tag: words.get_u32_le(),
+            bucket: words.get_u32_le(),
+            checksum: words.get_u32_le(),
+        }
+    }
+
+    pub(super) fn read(file: &dyn DiskFile) -> Result<Self, Damage> {
+        let file_bytes = file.size_bytes()?;
+        let mut prefix = read_part(file, file_bytes, 0, PREFIX_BYTES)?;
+        let head_bytes = prefix.get_u32_le();
+        let head = read_part(file, file_bytes, PREFIX_BYTES.into(), head_bytes)?;
+        verify("head", prefix.get_u32_le(), crc32c::crc32c(&head))?;
+        let mut reader = Reader::new(head);
+        match reader.varint("version")? {
+            VERSION => {}
+            other => return Err(DecodeError::unknown("version", other).into()),
+        }
+        Ok(Self {
+            first_index: reader.varint("first index")?,
+            last: Place {
+                index: reader.varint("last index")?,
+                position: reader.varint("last position")?,
+            },
+            log_hash: reader.varint("log hash")?,
+            buckets: reader.varint_u32("buckets")?,
+            nodes: reader.list("nodes", |reader| Ok(reader.string("node")?.into()))?,
+            file_bytes,
+            head_bytes,
+        })
+    }
+
+    /// Returns some of a topic's rows from `offset` on, in order. They include the row of `offset` if the file has it.
+    /// The locator must not be empty.
+    pub(super) fn rows(
+        &self,
+        file: &dyn DiskFile,
+        topic: TopicHash,
+        offset: u64,
+    ) -> Result<Vec<Row>, Damage> {
+        let slot_at = |bucket: u32| u64::from(PREFIX_BYTES + self.head_bytes + bucket * SLOT_BYTES);
+        let bucket = topic.of_block(offset) % self.buckets;
+        let mut slot = read_part(file, self.file_bytes, slot_at(bucket), SLOT_BYTES)?;
+        let start = slot_at(self.buckets) + u64::from(slot.get_u32_le());
+        let bytes = read_part(file, self.file_bytes, start, slot.get_u32_le())?;
+        verify("bucket", slot.get_u32_le(), self.bucket_checksum(bucket, &bytes))?;
+        let (mut reader, mut rows) = (Reader::new(bytes), Vec::new());
+        while reader.remaining() > 0 {
+            let (tag, row) = (reader.u32("tag")?, self.read_row(&mut reader)?);
+            if tag == topic.tag && row.offset >= offset {
+                rows.push(row);
+            }
+        }
+        rows.sort_by_key(|row| row.offset);
+        // A record can be there both in its first entry and in a chunk.
+        rows.dedup_by_key(|row| row.offset);
+        Ok(rows)
+    }
+
+    /// The checksum is wrong for a bucket of another file or slot, and for a slot of zeros.
+    #[expect(clippy::cast_possible_truncation, reason = "it is a hash")]
+    fn bucket_checksum(&self, bucket: u32, bytes: &[u8]) -> u32 {
+        crc32c::crc32c_append(self.log_hash as u32 ^ bucket, bytes)
+    }
+
+    fn read_row(&self, reader: &mut Reader) -> Result<Row, DecodeError> {
+        let (checksum, offset) = (reader.u32("checksum")?, reader.varint("offset")?);
+        let index = self.first_index.wrapping_add(reader.varint("entry")?);
+        let position = reader.varint("position")?;
+        let start = reader.varint_u32("start")? as usize;
+        Ok(Row {
+            offset,
+            checksum,
+            place: Place { index, position },
+            bytes: start..start + reader.varint_u32("length")? as usize,
+            lamport_gain: reader.varint("Lamport time")?,
+            origin: LogId {
+                term: reader.varint("term")?,
+                index: index.wrapping_sub(reader.varint("address")?),
+            },
+            node: reader.varint_u32("node")? as usize,
+        })
+    }
+}
+
+/// A locator that is being filled. It takes about 45 bytes for each row.
+pub(crate) struct Draft {
+    pub locator: Locator,
+    encoded: BytesMut,
+    rows: Vec<EncodedRow>,
+}
+
+struct EncodedRow {
+    tag: u32,
+    bucket: u32,
+    bytes: Range<u32>,
+}
+
+impl Draft {
+    pub(crate) fn new(first_index: u64, last: Place, log_hash: u64) -> Self {
+        Self {
+            locator: Locator {
+                first_index,
+                last,
+                log_hash,
+                ..Locator::default()
+            },
+            encoded: BytesMut::new(),
+            rows: Vec::new(),
+        }
+    }
+
+    /// Returns the value of [`Row::node`] for a name.
+    pub(crate) fn node(&mut self, name: &Arc<str>) -> usize {
+        let nodes = &mut self.locator.nodes;
+        nodes.iter().position(|known| known == name).unwrap_or_else(|| {
+            nodes.push(name.clone());
+            nodes.len() - 1
+        })
+    }
+
+    pub(crate) fn add(&mut self, topic: TopicHash, row: &Row) {
+        let (start, out) = (length(self.encoded.len()), &mut self.encoded);
+        out.put_u32_le(row.checksum);
+        let numbers = [
+            row.offset,
+            row.place.index - self.locator.first_index,
+            row.place.position,
+            row.bytes.start as u64,
+            row.bytes.len() as u64,
+            row.lamport_gain,
+            row.origin.term,
+            row.place.index.wrapping_sub(row.origin.index),
+            row.node as u64,
+        ];
+        put_varints(out, &numbers);
+        self.rows.push(EncodedRow {
+            tag: topic.tag,
+            bucket: topic.of_block(row.offset),
+            bytes: start..length(out.len()),
+        });
+    }
+
+    /// Removes the rows of the topics with these tags, which must be sorted.
+    pub(crate) fn leave_out(&mut self, tags: &[u32]) {
+        self.rows.retain(|row| tags.binary_search(&row.tag).is_err());
+    }
+
+    /// Returns the head, and the bytes of the file.
+    pub(super) fn encode(self) -> (Locator, BytesMut) {
+        let Self {
+            mut locator,
+            encoded,
+            mut rows,
+        } = self;
+        locator.buckets = length(rows.len().div_ceil(BUCKET_ROWS));
+        for row in &mut rows {
+            row.bucket %= locator.buckets;
+        }
+        rows.sort_unstable_by_key(|row| row.bucket);
+        let head = encode_head(&locator);
+        locator.head_bytes = length(head.len());
+        let slots_start = PREFIX_BYTES as usize + head.len();
+        let slots_end = slots_start + (locator.buckets * SLOT_BYTES) as usize;
+        let mut out = BytesMut::with_capacity(slots_end + encoded.len() + rows.len() * size_of::<u32>());
+        out.put_u32_le(locator.head_bytes);
+        out.put_u32_le(crc32c::crc32c(&head));
+        out.put_slice(&head);
+        out.resize(slots_end, 0);
+        let mut rows = rows.iter().peekable();
+        for bucket in 0..locator.buckets {
+            let start = out.len();
+            while let Some(row) = rows.next_if(|row| row.bucket == bucket) {
+                out.put_u32_le(row.tag);
+                out.put_slice(&encoded[row.bytes.start as usize..row.bytes.end as usize]);
+            }
+            let (len, checksum) = (out.len() - start, locator.bucket_checksum(bucket, &out[start..]));
+            let mut slot = &mut out[slots_start + (bucket * SLOT_BYTES) as usize..];
+            for word in [length(start - slots_end), length(len), checksum] {
+                slot.put_u32_le(word);
+            }
+        }
+        locator.file_bytes = out.len() as u64;
+        (locator, out)
+    }
+}
+
+fn encode_head(locator: &Locator) -> BytesMut {
+    let (mut head, last) = (BytesMut::new(), locator.last);
+    put_varints(
+        &mut head,
+        &[VERSION, locator.first_index, last.index, last.position],
+    );
+    put_varints(
+        &mut head,
+        &[
+            locator.log_hash,
+            locator.buckets.into(),
+            locator.nodes.len() as u64,
+        ],
+    );
+    for node in &locator.nodes {
+        put_bytes(&mut head, node.as_bytes());
+    }
+    head
+}
+
+fn length(len: usize) -> u32 {
+    u32::try_from(len).expect("a locator covers one index segment at most, which is far below 4 GiB")
+}
+
+/// Checks `len` before it allocates, because the number may be damaged.
+fn read_part(file: &dyn DiskFile, file_bytes: u64, position: u64, len: u32) -> io::Result<Bytes> {
+    if position + u64::from(len) > file_bytes {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let mut bytes = vec![0; len as usize];
+    file.read_at(&mut bytes, position)?;
+    Ok(bytes.into())
+}
+
+fn verify(what: &'static str, expected: u32, found: u32) -> Result<(), Damage> {
+    if expected == found {
+        Ok(())
+    } else {
+        Err(checksum(what, expected, found))
+    }
+}

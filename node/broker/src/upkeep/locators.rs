@@ -1,0 +1,164 @@
+//! Writes the missing locators (`index/locators.rs`) on every node, with the time and the disk space that publishing does
+//! not need.
+
+mod scan;
+
+use std::{
+    io,
+    ops::RangeInclusive,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+
+use self::scan::{DENSE_BYTES, Scan};
+use crate::{platform::runtime, replica::Replica};
+
+const PERIOD: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
+/// The growing index segment gets up to so many locators. One replaces them when the segment is sealed.
+const PER_SEGMENT: u64 = 128;
+/// A node is busy while it applies more entries and records than this in a [`WINDOW`].
+const BUSY_COUNT: u32 = 50;
+const WINDOW: Duration = Duration::from_millis(100);
+/// On a busy node, the pause after a step is this multiple of the step's time, or the second one while readers lack
+/// locators.
+const PAUSE_PER_WORK: u32 = 100;
+const PAUSE_PER_MISSED_WORK: u32 = 4;
+
+/// Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let (mut released_bytes, mut is_reported) = (0, false);
+    let mut pace = Pace::new(&replica);
+    loop {
+        // After a release, wait for more room than it has made. Otherwise the same files would come and go.
+        let done = if !has_room(&replica, 2 * released_bytes) {
+            replica.await_period(PERIOD).await;
+            release_if_scarce(&replica)
+                .await
+                .map(|bytes| released_bytes += bytes)
+        } else if let Some(entries) = next_entries(&replica) {
+            released_bytes = 0;
+            write(&replica, entries, &mut pace)
+                .await
+                .map(|()| is_reported = false)
+        } else {
+            replica.await_period(PERIOD).await;
+            Ok(())
+        };
+        if let Err(error) = done {
+            if !std::mem::replace(&mut is_reported, true) {
+                tracing::warn!(target: "storage", "cannot update the locators, so reading history is slower until a later attempt succeeds: {error}");
+            }
+            sleep(PAUSE_AFTER_ERROR).await;
+        }
+    }
+}
+
+/// Returns whether disk space would be plentiful even with `bytes` less.
+fn has_room(replica: &Replica, bytes: u64) -> bool {
+    let space = &replica.disk_space;
+    space.log.has_disk_space() && !space.is_scarce(space.report().room_bytes().saturating_sub(bytes))
+}
+
+/// Deletes all locators if messages may need their disk space. Returns the freed bytes.
+async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
+    let (index, bytes) = (replica.index.clone(), replica.index.locators.file_bytes());
+    if bytes == 0 || has_room(replica, 0) {
+        return Ok(0);
+    }
+    tracing::info!(target: "storage", "disk space is scarce: deleting the locators, so reading history is slower until space is free");
+    runtime::blocking(move || index.delete_locators(u64::MAX)).await??;
+    Ok(bytes)
+}
+
+/// Chooses the entries of the next locator: the newest sealed segment that lacks its own, or else the rest of the growing
+/// segment.
+fn next_entries(replica: &Replica) -> Option<RangeInclusive<u64>> {
+    let (log, locators) = (replica.log.log(), &replica.index.locators);
+    let (flushed, state) = (log.flushed_index()?, replica.state.read());
+    let segment_bytes = state.limits.segment_bytes;
+    // A few topics that share the log are dense, so a scan would find little.
+    if !state.is_complete() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
+        return None;
+    }
+    let last = state.applied?.index.min(flushed);
+    let (mut next, mut lacking) = (state.index.first_index(), None);
+    for meta in state.index.segments() {
+        let covered = locators
+            .covering(meta.first_index)
+            .map(|locator| locator.last.index);
+        if meta.last.index <= last && covered != Some(meta.last.index) {
+            lacking = Some(meta.first_index..=meta.last.index);
+        }
+        next = meta.last.index + 1;
+    }
+    drop(state);
+    lacking.or_else(|| {
+        while let Some(locator) = locators.covering(next) {
+            next = locator.last.index + 1;
+        }
+        let bytes = log.bytes_before(last + 1).saturating_sub(log.bytes_before(next));
+        (next <= last && bytes >= segment_bytes / PER_SEGMENT).then_some(next..=last)
+    })
+}
+
+async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut Pace) -> io::Result<()> {
+    let (reader, first) = (replica.live_reader(), *entries.start());
+    let mut next = runtime::blocking(move || Scan::new(reader, entries).map(Some)).await?;
+    loop {
+        let scan = match next {
+            Ok(Some(scan)) if has_room(replica, 0) => scan,
+            Err(error) if replica.state.read().index.first_index() <= first => return Err(error),
+            _ => return Ok(()),
+        };
+        let began = Instant::now();
+        next = runtime::blocking(move || scan.step()).await?;
+        pace.pause(replica, began.elapsed()).await;
+    }
+}
+
+/// Measures whether the node is busy.
+struct Pace {
+    since: Instant,
+    count: u64,
+    is_busy: bool,
+}
+
+impl Pace {
+    fn new(replica: &Replica) -> Self {
+        let state = replica.state.read();
+        Self {
+            since: Instant::now(),
+            count: state.record_count + state.next_index(),
+            is_busy: false,
+        }
+    }
+
+    fn is_busy(&mut self, replica: &Replica) -> bool {
+        let elapsed = self.since.elapsed();
+        if elapsed >= WINDOW {
+            let before = std::mem::replace(self, Self::new(replica)).count;
+            let count = u32::try_from(self.count.saturating_sub(before)).unwrap_or(u32::MAX);
+            self.is_busy = WINDOW * count > elapsed * BUSY_COUNT;
+        }
+        self.is_busy
+    }
+
+    /// Waits after a step that has taken `work`. The pause ends early when the load ends.
+    async fn pause(&mut self, replica: &Replica, work: Duration) {
+        let is_missed = replica.index.locators.is_missed.swap(false, Relaxed);
+        let until = Instant::now()
+            + work
+                * if is_missed {
+                    PAUSE_PER_MISSED_WORK
+                } else {
+                    PAUSE_PER_WORK
+                };
+        tokio::task::yield_now().await;
+        while Instant::now() < until && self.is_busy(replica) {
+            sleep(WINDOW.min(until - Instant::now())).await;
+        }
+    }
+}

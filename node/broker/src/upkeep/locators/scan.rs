@@ -1,0 +1,173 @@
+//! Makes a locator from a run of applied and flushed log entries, in steps. Blocks on the disk.
+
+use std::{collections::HashMap, io, ops::RangeInclusive};
+
+use wiber_protocol::{
+    entry::{Entry, EntryKind},
+    ids::LogId,
+    record::{Skimmed, Undecoded},
+    upkeep::{CopyPlace, Upkeep},
+};
+use wiber_state::{State, Tables, Topic, next_lamport};
+use wiber_storage::Place;
+
+use crate::{
+    index::{Draft, Row, TopicHash},
+    read::live::{LiveReader, deleted, invalid},
+};
+
+/// A topic with more bytes than this in a locator's entries is *dense*, and gets no rows. Its readers waste little when
+/// they load whole entries.
+pub(super) const DENSE_BYTES: usize = 1 << 20;
+const STEP_BYTES: usize = 1 << 20;
+
+pub(super) struct Scan {
+    reader: LiveReader,
+    next_index: u64,
+    /// The tables of the entries' index segment, once it is sealed.
+    tables: Option<Tables>,
+    draft: Draft,
+    /// The bytes of each topic so far, by its tag.
+    topic_bytes: HashMap<u32, usize>,
+    dense_tags: Vec<u32>,
+}
+
+/// The batch of one log entry.
+struct Placed {
+    place: Place,
+    batch: Skimmed,
+    /// Where the batch begins in its entry.
+    start: usize,
+}
+
+/// Returns a topic unless it is a queue. Workers take a queue's entries whole.
+fn listed<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
+    state.topics.get(name).filter(|topic| !topic.deletes_done())
+}
+
+impl Scan {
+    /// The entries must belong to one index segment. Here and in each step, `NotFound` means that they are deleted.
+    pub(super) fn new(reader: LiveReader, entries: RangeInclusive<u64>) -> io::Result<Self> {
+        let (first, last) = entries.into_inner();
+        let place = reader.log.places_of(&reader.log.read(last, last + 1, 0)?)?.pop();
+        let last = place.ok_or_else(|| deleted(last))?;
+        Ok(Self {
+            draft: Draft::new(first, last, reader.log.hash_at(last)?),
+            reader,
+            next_index: first,
+            tables: None,
+            topic_bytes: HashMap::new(),
+            dense_tags: Vec::new(),
+        })
+    }
+
+    /// Reads the next entries. After the last one, saves the locator and returns `None`.
+    pub(super) fn step(mut self) -> io::Result<Option<Self>> {
+        let end = self.draft.locator.last.index + 1;
+        let stored = self.reader.log.read(self.next_index, end, STEP_BYTES)?;
+        if stored.first().is_none_or(|first| first.index != self.next_index) {
+            return Err(deleted(self.next_index));
+        }
+        for (place, stored) in self.reader.log.places_of(&stored)?.into_iter().zip(stored) {
+            self.add_entry(&Entry::decode_stored(stored.bytes).map_err(invalid)?, place)?;
+            self.next_index += 1;
+        }
+        if self.next_index < end {
+            return Ok(Some(self));
+        }
+        self.dense_tags.sort_unstable();
+        self.draft.leave_out(&self.dense_tags);
+        self.reader.index.save_locator(self.draft).map(|()| None)
+    }
+
+    fn add_entry(&mut self, entry: &Entry, place: Place) -> io::Result<()> {
+        let (copies, bytes) = match entry.kind {
+            EntryKind::Records => (None, entry.payload()),
+            EntryKind::Upkeep if Upkeep::is_chunk(&entry.payload()) => {
+                let (copies, bytes) = CopyPlace::of_chunk(entry).map_err(invalid)?;
+                (Some(copies), bytes)
+            }
+            _ => return Ok(()),
+        };
+        let start = entry.bytes().len() - bytes.len();
+        let (batch, records) = Skimmed::with_records(bytes).map_err(invalid)?;
+        let placed = Placed { place, batch, start };
+        match copies {
+            Some(copies) => self.add_copies(&placed, &records, &copies),
+            None => self.add_originals(&placed, &records, entry.log_id)?,
+        }
+        Ok(())
+    }
+
+    fn add_copies(&mut self, placed: &Placed, records: &[Undecoded], copies: &[CopyPlace]) {
+        let mut topics = vec![None; placed.batch.names().len()];
+        for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {
+            let topic = topics[record.topic].get_or_insert_with(|| {
+                let name = &placed.batch.names()[record.topic];
+                let created_index = listed(&self.reader.state.read(), name)?.created_index;
+                Some((self.draft.locator.hash(name, created_index), created_index))
+            });
+            let origin = LogId {
+                term: copy.term,
+                index: copy.origin.log_index,
+            };
+            if let Some((hash, _)) = topic.filter(|(_, created_index)| *created_index <= origin.index) {
+                self.add(placed, record, (hash, copy.offset), (origin, record.lamport));
+            }
+        }
+    }
+
+    /// Works out the offsets and Lamport times as `apply` has.
+    fn add_originals(&mut self, placed: &Placed, records: &[Undecoded], origin: LogId) -> io::Result<()> {
+        let (state, note) = self.reader.note(origin.index, &mut self.tables)?;
+        let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();
+        accepted.retain(|(ordinal, _)| note.rejected.binary_search(ordinal).is_err());
+        let mut topics = vec![None; placed.batch.names().len()];
+        for (_, record) in &accepted {
+            topics[record.topic].get_or_insert_with(|| {
+                let name = &placed.batch.names()[record.topic];
+                let topic = listed(&state, name)?;
+                let offset = topic.base_offset(origin.index, self.tables.as_ref())?;
+                Some((self.draft.locator.hash(name, topic.created_index), offset))
+            });
+        }
+        drop(state);
+        let mut lamport = note.lamport_before;
+        for (_, record) in accepted {
+            lamport = next_lamport(lamport, record.lamport);
+            if let Some(Some((hash, offset))) = &mut topics[record.topic] {
+                self.add(placed, record, (*hash, *offset), (origin, lamport));
+                *offset += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        placed: &Placed,
+        record: &Undecoded,
+        (topic, offset): (TopicHash, u64),
+        (origin, lamport): (LogId, u64),
+    ) {
+        let topic_bytes = self.topic_bytes.entry(topic.tag).or_default();
+        if *topic_bytes > DENSE_BYTES {
+            return;
+        }
+        // Count a large record as a small one, so that a single attachment does not make a conversation dense.
+        *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
+        if *topic_bytes > DENSE_BYTES {
+            self.dense_tags.push(topic.tag);
+        }
+        let row = Row {
+            offset,
+            place: placed.place,
+            bytes: placed.start + record.bytes.start..placed.start + record.bytes.end,
+            checksum: topic.checksum(&placed.batch.bytes()[record.bytes.clone()]),
+            lamport_gain: lamport.wrapping_sub(record.lamport),
+            origin,
+            node: self.draft.node(&placed.batch.names()[record.node]),
+        };
+        self.draft.add(topic, &row);
+    }
+}

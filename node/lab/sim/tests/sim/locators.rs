@@ -1,0 +1,216 @@
+//! A node reads a conversation among many by its locators. Whatever happens to them, it answers as it does without them,
+//! and soon reads few bytes again. The general simulation has locators, too, but does not count bytes.
+
+use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
+
+use tokio::time::sleep;
+use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+use wiber_sim::{clients::Wire, cluster::Cluster, dice::Dice, host::End, run::healthy};
+use wiber_state::mutant::{Mutant, break_promise};
+
+const TOPICS: usize = 70;
+const ROUNDS: usize = 10;
+/// A node has restarted and written its locators by then, even after an error.
+const SETTLING: Duration = Duration::from_secs(15);
+/// The entries of one topic have about 70 KB.
+const FEW_BYTES: u64 = 12_000;
+
+struct Case<'a> {
+    cluster: &'a Cluster,
+    /// The lines of each topic, read without locators.
+    expected: Vec<Vec<String>>,
+}
+
+/// Sends commands to the first node, and returns its lines up to the last of `count` answers.
+async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String> {
+    let (mut wire, mut lines) = (
+        Wire::connect(cluster, 0).expect("a node that listens"),
+        Vec::new(),
+    );
+    wire.send(commands.trim_end()).await;
+    while count > 0 {
+        let line = wire.line(SETTLING).await.expect("an answer");
+        assert!(!line.starts_with("ERR "), "{line}");
+        count -= usize::from(line.starts_with("OK "));
+        lines.push(line);
+    }
+    lines
+}
+
+/// Returns the lines of each topic, and the median of the bytes that the node has read for one.
+async fn read_all(cluster: &Cluster) -> (Vec<Vec<String>>, u64) {
+    let read_bytes = || cluster.hosts[0].disk().counts().read_bytes;
+    let (mut topics, mut costs) = (Vec::new(), Vec::new());
+    for topic in 0..TOPICS {
+        let before = read_bytes();
+        topics.push(ask(cluster, &format!("READ t{topic} --last 50"), 1).await);
+        costs.push(read_bytes() - before);
+    }
+    costs.sort_unstable();
+    (topics, costs[TOPICS / 2])
+}
+
+fn leader(cluster: &Cluster) -> std::sync::Arc<wiber_broker::Replica> {
+    let host = cluster.hosts.iter().find(|host| host.leads());
+    host.and_then(|host| host.replica()).expect("a leader")
+}
+
+impl<'a> Case<'a> {
+    /// Fills the topics. The entries also have duplicates, replaced keys, neighbours of one topic, and a topic that
+    /// starts again at offset 1.
+    async fn new(cluster: &'a Cluster) -> Self {
+        let switched = leader(cluster)
+            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
+            .await;
+        switched.expect("all nodes know the format");
+        ask(cluster, "TOPIC t0 --create --keep-per-key 1", 1).await;
+        for round in 0..ROUNDS {
+            if round == ROUNDS / 2 {
+                ask(cluster, "TOPIC t1 --delete", 1).await;
+                ask(cluster, "TOPIC t1 --create --from-one", 1).await;
+            }
+            let mut commands = format!("PUBLISH t2 1 --id same\nx\nPUBLISH t0 1 --key {}\nx\n", round % 3);
+            for topic in 0..TOPICS {
+                writeln!(
+                    commands,
+                    "PUB t{topic} {:-<60}",
+                    format!("round {round} of {topic}")
+                )
+                .expect("a string");
+            }
+            ask(cluster, &commands, TOPICS + 2).await;
+        }
+        let mut case = Self {
+            cluster,
+            expected: Vec::new(),
+        };
+        sleep(SETTLING).await;
+        cluster.hosts[0].set_free_bytes(Some(100 << 20));
+        sleep(SETTLING).await;
+        assert!(
+            case.files(".tmp").is_empty(),
+            "locators stay on a nearly full disk"
+        );
+        let (expected, bytes) = read_all(cluster).await;
+        assert!(bytes > 3 * FEW_BYTES, "{bytes}");
+        case.expected = expected;
+        cluster.hosts[0].set_free_bytes(None);
+        case.recovers("a nearly full disk").await;
+        case
+    }
+
+    /// Returns the first node's files that are named by a log index and have this ending.
+    fn files(&self, ending: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut files = self.cluster.hosts[0].disk().contents();
+        files.retain(|path, _| {
+            path.to_str()
+                .is_some_and(|path| path.contains("/000") && path.ends_with(ending))
+        });
+        files
+    }
+
+    async fn check(&self, what: &str) -> u64 {
+        let (found, bytes) = read_all(self.cluster).await;
+        if let Some(wrong) = found
+            .iter()
+            .zip(&self.expected)
+            .find(|(found, expected)| found != expected)
+        {
+            self.cluster
+                .world
+                .fail(format!("other records after {what}: {wrong:?}"));
+        }
+        bytes
+    }
+
+    async fn recovers(&self, what: &str) {
+        self.check(what).await;
+        sleep(SETTLING).await;
+        let bytes = self.check(what).await;
+        assert!(bytes < FEW_BYTES, "a read takes {bytes} bytes after {what}");
+    }
+
+    async fn restart(&self, end: End) {
+        self.cluster.hosts[0].order(end);
+        sleep(SETTLING).await;
+    }
+}
+
+fn failure(seed: u64, what: impl AsyncFnOnce(Case<'_>)) -> Option<String> {
+    healthy(seed, 3, async |cluster| what(Case::new(cluster).await).await).failure
+}
+
+#[test]
+fn damaged_and_missing_locators_are_written_again() {
+    let failure = failure(0, async |case| {
+        let (disk, dice) = (case.cluster.hosts[0].disk(), Dice::new(0, "locators", 0));
+        for round in 0..8 {
+            for (path, mut bytes) in case.files(".tmp") {
+                let at = dice.index(bytes.len());
+                match round / 2 {
+                    0 => bytes[at] ^= 1,
+                    1 => bytes[at..].fill(0),
+                    _ => bytes.truncate(at),
+                }
+                disk.put(&path, bytes);
+                if round >= 6 {
+                    disk.remove(&path);
+                }
+            }
+            if round % 2 == 1 {
+                case.restart(End::PowerLoss).await;
+            }
+            case.recovers(&format!("damage {round}")).await;
+        }
+    });
+    assert_eq!(failure, None);
+}
+
+#[test]
+fn locators_follow_erasure_and_snapshots_and_stale_ones_are_deleted() {
+    let mut foreign = BTreeMap::new();
+    assert_eq!(failure(1, async |case| foreign = case.files(".tmp")), None);
+    let failure = failure(2, async |case| {
+        let is_gone = |files: &BTreeMap<_, _>| {
+            case.files(".tmp")
+                .values()
+                .all(|now| files.values().all(|old| old != now))
+        };
+        let are_ignored = async |files: &BTreeMap<PathBuf, Vec<u8>>| {
+            for (path, bytes) in files {
+                case.cluster.hosts[0].disk().put(path, bytes.clone());
+            }
+            case.restart(End::Kill).await;
+            assert!(is_gone(files));
+            case.recovers("stale locators").await;
+        };
+        are_ignored(&foreign).await;
+        let old = case.files(".tmp");
+        leader(case.cluster).erase().await.expect("the erasure begins");
+        case.recovers("an erasure").await;
+        assert!(is_gone(&old));
+        are_ignored(&old).await;
+        case.restart(End::Rebuild).await;
+        case.recovers("a snapshot").await;
+    });
+    assert_eq!(failure, None);
+}
+
+#[test]
+fn a_damaged_record_is_repaired_before_it_is_returned() {
+    const TEXT: &[u8] = b"round 3 of 7-";
+    let with = |mutant| {
+        failure(3, async |case| {
+            break_promise(mutant);
+            let mut segments = case.files(".seg").into_iter();
+            let found = segments.find_map(|(path, bytes)| {
+                Some((path, bytes.windows(TEXT.len()).position(|part| part == TEXT)?))
+            });
+            let (path, position) = found.expect("the record is in the log");
+            case.cluster.hosts[0].disk().flip_byte(&path, position);
+            case.recovers("damage in the log").await;
+        })
+    };
+    assert_eq!(with(None), None);
+    assert!(with(Some(Mutant::LocatedRecordUnchecked)).is_some_and(|text| text.contains("other records")));
+}

@@ -1,0 +1,103 @@
+//! Reads parts of entries at known places in the files, for a caller that keeps positions and checksums of its own.
+
+use std::{io, ops::Range};
+
+use bytes::Bytes;
+
+use super::Log;
+use crate::{
+    disk::DiskFile,
+    entry::StoredEntry,
+    format::{FRAME_HEADER_BYTES, FrameHeader, SEGMENT_HEADER_BYTES, frame_bytes},
+    reader::{FrameRange, find_start_of},
+    segment::{position_of, segment_path},
+};
+
+/// An entry, and the position of its frame in its segment file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Place {
+    pub index: u64,
+    pub position: u64,
+}
+
+impl Log {
+    /// Returns the places of consecutive, flushed entries. May block.
+    pub fn places_of(&self, entries: &[StoredEntry]) -> io::Result<Vec<Place>> {
+        let Some(first) = entries.first().map(|entry| entry.index) else {
+            return Ok(Vec::new());
+        };
+        let mut next = self.in_file(first, |file, range| find_start_of(file, range, first))?;
+        let segments = self.segments();
+        let place = |entry: &StoredEntry| {
+            let is_first = segments
+                .binary_search_by_key(&entry.index, |(base, _)| *base)
+                .is_ok();
+            let position = if is_first {
+                SEGMENT_HEADER_BYTES as u64
+            } else {
+                next
+            };
+            next = position + frame_bytes(entry.bytes.len()) as u64;
+            Place {
+                index: entry.index,
+                position,
+            }
+        };
+        Ok(entries.iter().map(place).collect())
+    }
+
+    /// Returns the hash of the log up to the entry at `place`. Fails if the entry is not there. May block.
+    pub fn hash_at(&self, place: Place) -> io::Result<u64> {
+        self.in_file(place.index, |file, range| {
+            let bytes = range.read(file, place.position, FRAME_HEADER_BYTES)?;
+            FrameHeader::decode(&bytes, range.seed, place.position)
+                .and_then(|header| header.check_index(place.index).map(|()| header.prefix_hash))
+                .map_err(|mismatch| range.mismatch(place.position, &mismatch))
+        })
+    }
+
+    /// Reads a range of an entry's bytes, which the caller must compare with a checksum of its own. May block. After `None` or
+    /// wrong bytes, [`Self::read`] gives the entry or the error.
+    pub fn read_unchecked(&self, index: u64, bytes: Range<usize>) -> Option<Bytes> {
+        let read = |file: &dyn DiskFile, range: FrameRange<'_>| {
+            read_within(file, find_start_of(file, range, index)?, bytes)
+        };
+        self.in_file(index, read).ok()
+    }
+
+    /// Like [`Self::read_unchecked`], but reads only these bytes, and from memory if they are there.
+    pub fn read_unchecked_at(&self, place: Place, bytes: Range<usize>) -> io::Result<Bytes> {
+        let hot = self.read_hot(place.index, place.index + 1, 0);
+        if let Some(found) = hot.as_ref().and_then(|hot| hot.first()?.bytes.get(bytes.clone())) {
+            return Ok(Bytes::copy_from_slice(found));
+        }
+        self.in_file(place.index, |file, _| read_within(file, place.position, bytes))
+    }
+
+    /// Calls `read` with the file of the entry `index`. Fails with `NotFound` if the entry is purged or not flushed.
+    fn in_file<T>(
+        &self,
+        index: u64,
+        read: impl FnOnce(&dyn DiskFile, FrameRange<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let locked = self.inner.shared.lock();
+        let state = &locked.state;
+        let segment = position_of(&state.segments, index)
+            .map(|at| &state.segments[at])
+            .filter(|segment| (state.first_index..segment.end_index).contains(&index))
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("the log lacks entry {index}")))?;
+        let (id, path) = (segment.id, segment_path(&self.inner.dir, segment.base_index));
+        let range = FrameRange::from(segment, &path, index);
+        drop(locked);
+        read(
+            &*self.inner.shared.open_files.get(&*self.inner.disk, id, &path)?,
+            range,
+        )
+    }
+}
+
+fn read_within(file: &dyn DiskFile, frame: u64, bytes: Range<usize>) -> io::Result<Bytes> {
+    let mut read = vec![0; bytes.len()];
+    file.read_at(&mut read, frame + (FRAME_HEADER_BYTES + bytes.start) as u64)?;
+    Ok(read.into())
+}
