@@ -122,6 +122,9 @@ test("the log with ids, batches, keys and subscriptions", async (t) => {
   }
   assert.deepEqual(seen, numbers);
   execFileSync("wiber", ["topics", "purge", "a.t", "--before", "100", "--yes"]);
+  const back = async (before: number) => (await client.read("a.t", { before, limit: 2 })).map(({ offset }) => offset);
+  assert.deepEqual(await Promise.all([103, 101, 100, 0].map(back)), [[101, 102], [100], [], []]);
+  await assert.rejects(client.read("a.t", { start: 1, before: 2 }), /only one/);
   const records = await client.subscribe("a.t", { start: 5 });
   await assert.rejects(records.next(), wiber.Skipped);
   assert.equal((await records.next()).value?.offset, 100);

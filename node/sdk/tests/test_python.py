@@ -163,6 +163,18 @@ def test_the_log_with_ids_batches_and_keys(wiber_cluster: Cluster) -> None:
     assert (client.get("t", "k"), [record.data for record in client.read("t", start=3, limit=2)]) == (None, [1, 2])
 
 
+def test_a_read_pages_backwards_over_gaps(nodes: Nodes) -> None:
+    nodes.start()
+    client = wiber.Client(nodes.addresses)
+    nodes.ask("TOPIC t --create --keep-per-key 1")
+    for key in "abxcxx":
+        client.publish("t", key=key)
+    for before, offsets in [(None, [4, 6]), (6, [2, 4]), (2, [1]), (1, []), (0, [])]:
+        assert [record.offset for record in client.read("t", before=before, limit=2)] == offsets
+    with pytest.raises(ValueError, match="only one"):
+        client.read("t", start=1, before=2)
+
+
 def test_a_subscription_resumes_and_tells_what_is_gone(nodes: Nodes) -> None:
     nodes.start()
     client, began = wiber.Client(nodes.addresses), datetime.now() - timedelta(minutes=1)

@@ -157,6 +157,8 @@ pub(super) struct ReadQuery {
     /// How many of the topic's newest records to read. Only one of `last`, `from` and `since` is allowed. If all are
     /// missing, `last` is 50.
     last: Option<u64>,
+    /// Reads the newest records below this offset, to page backwards. Excludes `from`, `since` and `key`.
+    before: Option<u64>,
     /// The first offset to read.
     from: Option<u64>,
     /// The time of the first record to read, in microseconds since the Unix epoch.
@@ -177,6 +179,7 @@ pub(super) struct ReadQuery {
 
 from_params!(ReadQuery {
     last: number(),
+    before: number(),
     from: number(),
     since: seconds(),
     key: checked(check_key),
@@ -199,6 +202,12 @@ impl ReadQuery {
             }
         };
         let mut read = Read::new(topic, from).limit(limit).consistency(self.consistency);
+        if let Some(offset) = self.before {
+            if from != ReadFrom::Last || self.key.is_some() {
+                return Err(ApiError::invalid("`before` excludes `from`, `since` and `key`."));
+            }
+            read = read.before(offset);
+        }
         if let Some(key) = self.key {
             read = read.key(key);
         }

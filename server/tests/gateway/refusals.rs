@@ -22,7 +22,7 @@ fn an_error_names_the_parameter_and_the_accepted_values() {
         ),
         (
             "topics/t/records?form=1",
-            "Unknown parameter `form`: expected `last`, `from`, `since`, `key`, `limit`, `bytes` or `consistency`."
+            "Unknown parameter `form`: expected `last`, `before`, `from`, `since`, `key`, `limit`, `bytes` or `consistency`."
                 .to_owned(),
         ),
         (

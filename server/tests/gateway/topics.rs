@@ -86,6 +86,43 @@ fn refusals_have_their_status_and_code_and_change_nothing() {
 }
 
 #[test]
+fn pages_go_backwards_over_gaps() {
+    let home = real_node("");
+    call(&home, "PUT t", r#"{"keep_per_key":1}"#, 200);
+    // Each record with the key is replaced by the next one. A node selects a large page in several steps.
+    let has_key = |offset: &u64| offset % 7 < 3;
+    for first in [1, 1_001, 2_001] {
+        let message = |offset| json!({"topic": "t", "key": has_key(&offset).then_some("k")});
+        batch(&home, (first..first + 1_000).map(message), 200);
+    }
+    call(&home, "POST t/purge", r#"{"before":9}"#, 200);
+    let kept: Vec<u64> = (9..=3_000)
+        .filter(|offset| !has_key(offset) || *offset == 2_998)
+        .collect();
+    for size in [100, 1_500] {
+        let mut before = u64::MAX;
+        for expected in kept.rchunks(size).chain([&[][..]]) {
+            let page = call(
+                &home,
+                &format!("GET t/records?last={size}&before={before}"),
+                "",
+                200,
+            );
+            let offsets = page["records"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|record| record["offset"].as_u64().unwrap());
+            assert_eq!(offsets.collect::<Vec<_>>(), expected);
+            before = expected.first().copied().unwrap_or(0);
+        }
+    }
+    for other in ["from=1", "since=1", "key=k"] {
+        call(&home, &format!("GET t/records?before=5&{other}"), "", 422);
+    }
+}
+
+#[test]
 fn a_batch_and_a_purge_can_be_repeated_with_their_ids() {
     let home = real_node("");
     let first = json!({"topic": "a", "id": "1", "data": "/wA=", "key": "x/ é", "headers": {"Kind": "raw"}});

@@ -17,6 +17,7 @@ from .cluster import Cluster
 from .errors import Seconds, seconds
 from .login import Secret
 from .message import Message, Options, Record, escaped, line, one_topic, required, word
+from .notices import warn_of_results, warn_once
 from .store import store
 from .subscription import Subscription
 from .threads import blocking, on_loop
@@ -38,6 +39,13 @@ class Published:
     offset: int | None
     #: Set for a job that `Client.batch` has left out. The id is then that of the job that was kept.
     duplicate: bool = False
+
+    if not TYPE_CHECKING:
+
+        def __getattribute__(self, name):
+            if name == "__dataclass_fields__":
+                warn_once("since 0.3.0, asdict and astuple of Published include `duplicate`; read its fields by name")
+            return super().__getattribute__(name)
 
 
 def _addresses(given: str | Sequence[str]) -> list[str]:
@@ -119,15 +127,27 @@ class Client:
     async def _store(self, messages: list[Message]) -> list[Published]:
         if not messages:
             return []
+        if len(messages) == 1 and (enqueue := messages[0]._enqueue):
+            job = await enqueue()
+            return [Published(job.id, job.offset, job.duplicate)]
         topics = {message.topic for message in messages}
         with tracing.producer("send", topics.pop() if len(topics) == 1 else None, count=len(messages)):
             answers = zip(await store(self._cluster, messages, True), messages, strict=True)
         return [Published(stored.id, stored.offset, stored.duplicate and bool(of.terms)) for stored, of in answers]
 
     @on_loop
-    async def aread(self, topic: str, *, start: int | None = None, limit: int = 100) -> list[Record]:
-        """Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early."""
+    async def aread(
+        self, topic: str, *, start: int | None = None, before: int | None = None, limit: int = 100
+    ) -> list[Record]:
+        """Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early.
+
+        To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
+        """
         where = {"last": int(limit)} if start is None else {"from": int(start), "limit": int(limit)}
+        if before is not None:
+            if start is not None:
+                raise ValueError("a read goes forwards from `start` or backwards from `before`; pass only one")
+            where["before"] = int(before)
         return (await self._cluster.ask(line("READ", one_topic(topic), **where))).records
 
     read = blocking(aread)
@@ -143,6 +163,7 @@ class Client:
     @on_loop
     async def atable(self, topic: str) -> dict[str, Record]:
         """Returns the values of all keys."""
+        warn_of_results(topic)
         values, start, cluster = dict[str, Record](), None, ""
         while True:
             command = line("READ", one_topic(topic), table=True, limit=1_000, **{"from": start})
@@ -168,6 +189,8 @@ class Client:
         To go on where another run has stopped, `start` at the last record's `offset` + 1; in a pattern, its
         `logical_time` + 1.
         """
+        if key is None:
+            warn_of_results(topic)
         subscription = Subscription(self._cluster, word(topic, "a topic"), start, escaped(key, "a key"), table)
         await subscription._start()
         return subscription

@@ -6,6 +6,7 @@ import { Cluster } from "./cluster.js";
 import { shared } from "./copies.js";
 import { milliseconds } from "./errors.js";
 import { line, oneTopic, refuseOthers, required, word } from "./line.js";
+import { log } from "./log.js";
 import { Message, type MessageOptions, StoredRecord } from "./message.js";
 import { store } from "./store.js";
 import { type SubscribeOptions, Subscription } from "./subscription.js";
@@ -43,6 +44,13 @@ function addressOf(text: string): string {
   throw new RangeError(`an address is host:port, such as 127.0.0.1:9101, not "${text}"`);
 }
 
+/** Warns the reader of a whole topic in which version 0.2.0 has stored all results of a queue. */
+function warnOfResults(topic: string): void {
+  if (!String(topic).startsWith("results.")) return;
+  const advice = "await each result by its job's id, or let the handler publish it to another topic";
+  log.warnOnce(`if ${topic} belongs to a queue, it lacks the results of its jobs from log format 5 on; ${advice}`);
+}
+
 /** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
 export class Client {
   readonly #own: Cluster;
@@ -77,18 +85,29 @@ export class Client {
    */
   async batch(messages: Message[]): Promise<Published[]> {
     if (messages.length === 0) return [];
-    return (await store(this.cluster, messages, true)).map(({ id, offset, duplicate }, at) =>
+    const enqueue = messages.length === 1 ? messages[0]?.enqueue : undefined;
+    const stored = await store(this.cluster, messages, !enqueue);
+    if (enqueue) [enqueue.stored] = stored;
+    return stored.map(({ id, offset, duplicate }, at) =>
       duplicate && messages[at]?.terms ? { id, offset, duplicate } : { id, offset },
     );
   }
 
-  /** Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early. */
+  /**
+   * Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early.
+   * To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
+   */
   async read<Data = unknown>(
     topic: string,
-    { start, limit = 100, ...others }: { start?: number; limit?: number } = {},
+    { start, before, limit = 100, ...others }: { start?: number; before?: number | undefined; limit?: number } = {},
   ): Promise<StoredRecord<Data>[]> {
     refuseOthers(others, "a read");
-    const where = start === undefined ? { last: Number(limit) } : { from: Number(start), limit: Number(limit) };
+    warnOfResults(topic);
+    if (start !== undefined && before !== undefined) {
+      throw new TypeError("a read goes forwards from `start` or backwards from `before`; pass only one");
+    }
+    const newest = { last: Number(limit), before: before === undefined ? undefined : Number(before) };
+    const where = start === undefined ? newest : { from: Number(start), limit: Number(limit) };
     const { records } = await this.cluster.ask(line(["READ", oneTopic(topic)], where));
     return records.map((fields) => new StoredRecord(fields));
   }
@@ -102,6 +121,7 @@ export class Client {
 
   /** Returns the values of all keys. */
   async table<Data = unknown>(topic: string): Promise<Map<string, StoredRecord<Data>>> {
+    warnOfResults(topic);
     const values = new Map<string, StoredRecord<Data>>();
     for (let from: number | undefined, cluster = ""; ; cluster = this.cluster.id) {
       const page = await this.cluster.ask(line(["READ", oneTopic(topic)], { table: true, limit: 1_000, from }), {
@@ -119,6 +139,7 @@ export class Client {
   /** Follows a topic or a pattern, through failovers. It keeps the process alive until it is closed. */
   async subscribe<Data = unknown>(topic: string, options: SubscribeOptions = {}): Promise<Subscription<Data>> {
     refuseWhileCapturing();
+    if (options.key === undefined) warnOfResults(topic);
     return new Subscription<Data>(this.cluster, word(topic, "a topic"), options).start();
   }
 
