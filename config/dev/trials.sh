@@ -12,6 +12,8 @@ trials() {
   need_nats_server
   step nats "Comparing 300 sequences of calls with nats-server" compare_with_nats --seeds 0..300
   step moving "Backups, moves from nats-server and large messages (20 GB of disk)" backups_and_moves --trials --gigabytes 5
+  need_npm
+  WIBER_ROUNDS=5 step live "Sockets and users through kills, and beside a user who floods" playwright_project live-trials
   need_library_tools
   step orders "1,000 orders with steps, while workers and leaders are killed" \
     env WIBER_ORDERS=1000 pytest --quiet -rP --show-capture=stdout -p no:cacheprovider node/sdk/tests/test_orders.py

@@ -69,14 +69,20 @@ enum Action {
     Retry(steer::SteerOptions),
     /// Cancel jobs. A running job is stopped, and a dead one is given up
     #[command(after_help = exit_codes!("if the jobs are cancelled", "if a named job is unknown, done or lost"))]
-    Cancel(steer::SteerOptions),
+    Cancel {
+        #[command(flatten)]
+        chosen: steer::SteerOptions,
+        /// Ask a Python worker with --processes to kill the handler's process. It needs ids
+        #[arg(long, requires = "ids")]
+        kill: bool,
+    },
 }
 
 pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
     match &options.action {
         Action::Add(add) => add.check()?,
         Action::List(list) => list.check()?,
-        Action::Retry(chosen) | Action::Cancel(chosen) => chosen.check()?,
+        Action::Retry(chosen) | Action::Cancel { chosen, .. } => chosen.check()?,
         Action::Show(_) | Action::Children(_) | Action::Signal(_) | Action::Wait(_) => {}
     }
     options.nodes.run(async |nodes| {
@@ -89,8 +95,8 @@ pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
             Action::Signal(signal) => signal.run(client, is_json).await,
             Action::Wait(wait) => wait.run(client, is_json).await,
             Action::List(list) => list.run(client, is_json).await,
-            Action::Retry(chosen) => chosen.run(client, Steering::Retry, is_json).await,
-            Action::Cancel(chosen) => chosen.run(client, Steering::Cancel, is_json).await,
+            Action::Retry(chosen) => chosen.run(client, Steering::Retry, false, is_json).await,
+            Action::Cancel { chosen, kill } => chosen.run(client, Steering::Cancel, *kill, is_json).await,
         }
     })
 }

@@ -264,6 +264,9 @@ pub struct JobRecord {
     /// The id of the job that has replaced this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<String>,
+    /// Whether the job's cancellation asks its worker to kill the handler's process.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kill_requested: bool,
     /// The offset in the queue's topic. A delayed job has none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
@@ -311,6 +314,8 @@ pub struct JobFilter {
     pub state: Option<JobStatus>,
     pub name: Option<String>,
     pub key: Option<String>,
+    /// The job has exactly this unique name. Jobs that have ended match only if `state` asks for them.
+    pub unique: Option<String>,
     /// The job's id, name, key, data, result or an error contains this text, in any case of ASCII letters.
     pub find: Option<String>,
     /// The job was enqueued at this time or later, in milliseconds since the Unix epoch.

@@ -9,7 +9,7 @@ pub use self::step::{
 };
 use crate::{
     codec::Compact,
-    job::{Steering, Stepped, WorkerInfo},
+    job::{FLOWS_FORMAT, JOBS_FORMAT, Steering, Stepped, WorkerInfo},
     wire, wire_with,
     work_op::Receipt,
 };
@@ -21,6 +21,8 @@ pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
 /// On an error: the name of the join whose children have caused it.
 pub const HEADER_FAILED_JOIN: &str = "failed-join";
+/// On a record that cancels jobs: their workers shall kill the handlers' processes. It counts from log format 6 on.
+pub const HEADER_KILL: &str = "kill";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobOp {
@@ -40,6 +42,37 @@ pub enum JobOp {
     },
     Step(Arc<StepOp>),
     Signal(SignalOp),
+    /// The record cancels a delayed message only under this condition.
+    CancelIf(Cancellable),
+}
+
+impl JobOp {
+    pub(crate) fn log_format(&self) -> u32 {
+        match self {
+            Self::Enqueue(terms) if terms.may_replace == Replaceable::Undelayed => FLOWS_FORMAT,
+            Self::Step(op) if op.stays => FLOWS_FORMAT,
+            Self::CancelIf(_) => FLOWS_FORMAT,
+            _ => JOBS_FORMAT,
+        }
+    }
+}
+
+/// What a node has checked before it lets a user cancel a delayed message. Another message can take the id before the commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cancellable {
+    /// The message that was written at this place of the log.
+    At { log_index: u64, ordinal: u32 },
+    /// A plain message, or a job of this user.
+    Own(Option<Arc<str>>),
+}
+
+/// Which jobs of other users a new job may replace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Replaceable {
+    #[default]
+    None,
+    All,
+    Undelayed,
 }
 
 /// The options of a job that `apply` acts on. The others are headers.
@@ -50,8 +83,7 @@ pub struct Terms {
     pub unique: Option<Unique>,
     /// `None` in a cluster without users.
     pub user: Option<Arc<str>>,
-    /// Whether the user may replace the jobs of other users.
-    pub may_manage: bool,
+    pub may_replace: Replaceable,
     /// Whether the job has the outcomes of a message, so that a known id refuses its batch.
     pub is_sole: bool,
 }
@@ -114,8 +146,11 @@ wire! { Compact:
         3 => Steer { steering, serials },
         4 => Step(op),
         5 => Signal(op),
+        6 => CancelIf(condition),
     }
-    struct Terms { priority, max_deliveries, unique, user, may_manage, is_sole }
+    enum Cancellable { 0 => At { log_index, ordinal }, 1 => Own(user) }
+    enum Replaceable [None, All, Undelayed]
+    struct Terms { priority, max_deliveries, unique, user, may_replace, is_sole }
     struct Unique { name, replaces, max_delay_ms }
     struct WorkerInfo { name, version, host, schedules, knows_steps }
     enum Steering [Retry, Cancel]

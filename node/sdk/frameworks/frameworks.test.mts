@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { text } from "node:stream/consumers";
@@ -13,6 +13,7 @@ import axios from "axios";
 import { buildSync } from "esbuild";
 import * as valibot from "valibot";
 import { Queue, Worker } from "wiber";
+import { adapter, Relay } from "wiber/outbox";
 import { capture, temporaryCluster } from "wiber/testing";
 import { logged, Program, SDK, stopInJob, until } from "../tests/support.mjs";
 
@@ -68,6 +69,18 @@ for (const format of ["esm", "cjs"] as const) {
   });
 }
 
+test("TypeScript 5 with CommonJS finds the types of each entry", async (t) => {
+  const entries = Object.keys(JSON.parse(readFileSync(`${SDK}/typescript/package.json`, "utf8")).exports);
+  const file = `${import.meta.dirname}/entries.ts`;
+  const lines = entries
+    .filter((entry) => !entry.endsWith(".json"))
+    .map((entry) => `export * from "wiber${entry.slice(1)}";`);
+  writeFileSync(file, lines.join("\n"));
+  const options = "--noEmit --strict --module commonjs --target es2021 --types node".split(" ");
+  const tsc = new Program(t, ["node", "frameworks/node_modules/typescript5/bin/tsc", ...options, file]);
+  assert.equal(await tsc.ended(), 0, tsc.output);
+});
+
 test("Valibot and ArkType", async () => {
   const queue = new Queue("schemas");
   for (const task of [
@@ -90,7 +103,14 @@ test("Sentry gets each dead job with its own user, and nobody gets the token of 
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => Sentry.close().then(() => server.close()));
   const address = `127.0.0.1:${(server.address() as { port: number }).port}`;
-  Sentry.init({ dsn: `http://key@${address}/1` });
+  Sentry.init({ dsn: `http://key@${address}/1`, tracesSampleRate: 1 });
+  await t.test("a relay makes no spans", async () => {
+    const [isTraced, queries] = [() => Sentry.startInactiveSpan({ name: "query" }).isRecording(), [] as boolean[]];
+    const relay = new Relay(adapter(() => queries.push(isTraced())));
+    await until(() => relay.problem);
+    await relay.stop();
+    assert.deepEqual([isTraced(), ...new Set(queries)], [true, false]);
+  });
   const queue = new Queue("sentry", { maxDeliveries: 2, backoffMs: [0] });
   const send = queue.task("send", async (id: string | null) => {
     if (id) Sentry.setUser({ id });

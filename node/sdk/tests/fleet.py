@@ -21,10 +21,10 @@ const {{ Queue, Worker }} = await import("{SDK}/typescript/dist/index.js");
 await new Worker(new Queue("typescript"), () => null).ended;
 """
 RELAY = """
-import logging, signal, sqlite3, sys, wiber.outbox
+import logging, sqlite3, sys, wiber.outbox
 logging.basicConfig(stream=sys.stdout, format="%(message)s")
-with wiber.outbox.Relay(lambda: sqlite3.connect("shop.db")):
-    signal.pause()
+with wiber.outbox.Relay(lambda: sqlite3.connect("shop.db")) as relay:
+    relay.wait()
 """
 #: `file` and `addresses` are `wiber work`, which is a worker of the Rust library.
 WORKERS = ["python", "typescript", "file", "addresses"]

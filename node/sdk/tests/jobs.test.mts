@@ -152,3 +152,13 @@ test("a deleted queue comes back whole", async (t) => {
     assert.match(await (await fetch(new URL("/api/queues/q", url))).text(), /"retention":"done".*"order":"key"/);
   }
 });
+
+test("a unique name selects only its job", { skip: isOlder }, async (t) => {
+  await temporaryCluster(t);
+  const queue = new Queue("q");
+  const [first, tenth] = [await queue.enqueue(0, { unique: "r 1" }), await queue.enqueue(0, { unique: "r 10" })];
+  assert.equal((await queue.search({ unique: "r 1" })).map((job) => job.id).join(), first.id);
+  assert.equal((await queue.cancelMatching({ unique: "r 1" })).count, 1);
+  assert.deepEqual([await first.state(), await tenth.state()], ["cancelled", "waiting"]);
+  assert(await tenth.cancel({ kill: true }));
+});

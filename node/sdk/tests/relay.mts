@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import pg from "pg";
 import { Queue, setLogger } from "wiber";
 import * as outbox from "wiber/outbox";
+import { until } from "./support.mjs";
 
 const [connectionString, verb, argument = ""] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString, allowExitOnIdle: true });
@@ -37,10 +38,34 @@ async function write(queue: Queue): Promise<void> {
   console.log("result", await result);
 }
 
-if (verb === "write") await write(new Queue(argument));
+/** Prints the problem of a relay with each wrong adapter, and the number of spans that their queries have made. */
+async function adaptWrongly(): Promise<void> {
+  const provider = new (await import("@opentelemetry/sdk-trace-node")).NodeTracerProvider();
+  provider.register();
+  let spans = 0;
+  for (const change of [
+    (rows: object[]) => ({ rows }),
+    (rows: object[]) => rows.map(Object.values),
+    (rows: object[], sql: string) => (sql.startsWith("select") ? rows : []),
+    (rows: object[]) => rows.map((row) => ({ ...row, body: "\\x00" })),
+  ]) {
+    const query = async (sql: string, values: unknown[]) => {
+      if (provider.getTracer("sql").startSpan(sql).isRecording()) spans++;
+      return change((await pool.query(sql, values)).rows, sql);
+    };
+    const relay = new outbox.Relay(outbox.adapter(query));
+    await until(() => relay.problem);
+    await Promise.all([relay.wait(), relay.stop()]);
+  }
+  console.log("spans", spans);
+}
+
+if (verb === "wrong") await adaptWrongly();
+else if (verb === "write") await write(new Queue(argument));
 else if (verb === "resume") console.log("again", await outbox.resume(pool, new Date(argument)));
 else if (verb === "renew") await outbox.renewIdentity(pool);
 else {
-  new outbox.Relay(pool, { keepMs: Number(verb) * 1000 });
+  const relay = new outbox.Relay(pool, { keepMs: Number(verb) * 1000 });
   console.log("started");
+  await relay.wait();
 }

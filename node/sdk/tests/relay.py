@@ -1,13 +1,12 @@
 """Relays the outbox of a PostgreSQL until it is killed, and prints its log: `relay.py URL KEEP_SECONDS`."""
 
 import logging
-import signal
 import sys
 
 import psycopg
 from wiber.outbox import Relay
 
 logging.basicConfig(stream=sys.stdout, format="%(message)s", level=logging.INFO)
-with Relay(lambda: psycopg.connect(sys.argv[1]), keep=float(sys.argv[2])):
+with Relay(lambda: psycopg.connect(sys.argv[1]), keep=float(sys.argv[2])) as relay:
     print("started", flush=True)
-    signal.pause()
+    relay.wait()

@@ -133,6 +133,43 @@ with wiber.Worker(queue):
 seen = [(of.get("user", {}).get("id"), of["tags"]["service"], of["exception"]["values"][0]["type"]) for of in events]
 assert seen == [("ada", "shop", "KeyError"), (None, "shop", "KeyError")] * 2, seen
 """
+#: It needs `is_traced`, which starts a span as the instrumentation of a database driver does.
+RELAY = """
+import sqlite3, time, wiber
+
+def connect():
+    connection = sqlite3.connect("shop.db")
+    connection.set_trace_callback(lambda _: queries.append(is_traced()))
+    return connection
+
+queries = []
+with sqlite3.connect("shop.db") as connection:
+    wiber.outbox.create_table(connection)
+with wiber.outbox.Relay(connect):
+    while len(queries) < 12:
+        time.sleep(0.01)
+    assert is_traced() and not any(queries)
+"""
+OTEL_SPANS = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+
+trace.set_tracer_provider(TracerProvider())
+is_traced = lambda: trace.get_tracer("sql").start_span("query").is_recording()
+"""
+SENTRY_SPANS = """
+import sentry_sdk, sentry_sdk.traces
+
+class Nowhere(sentry_sdk.Transport):
+    def capture_envelope(self, envelope): ...
+
+streaming = {"_experiments": {"trace_lifecycle": "stream"}} if sentry_sdk.VERSION < "3" else {}
+sentry_sdk.init(transport=Nowhere(), auto_enabling_integrations=False, traces_sampler=lambda _: 1, **streaming)
+
+def is_traced():
+    with sentry_sdk.traces.start_span(name="query") as span:
+        return span.sampled
+"""
 GUNICORN = "gunicorn app --workers 2 --bind fd://{} --no-control-socket --graceful-timeout 5"
 UWSGI = (
     "uwsgi --module app --master --processes 2 --threads 2 --die-on-term --worker-reload-mercy 5 --http-socket fd://{}"
@@ -146,6 +183,8 @@ UWSGI = (
         pytest.param(TASKS + PATCH + GEVENT, "", id="gevent patches late"),
         pytest.param(TASKS + FREEZEGUN, "-m pytest -p wiber.fixtures", id="freezegun", marks=dear),
         pytest.param(TASKS + SENTRY, "", id="sentry", marks=dear),
+        pytest.param(OTEL_SPANS + RELAY, "", id="a relay makes no spans for OpenTelemetry"),
+        pytest.param(SENTRY_SPANS + RELAY, "", id="a relay makes no spans for sentry", marks=dear),
     ],
 )
 def test_a_program_passes_its_checks(code: str, command: str, start: Start, tmp_path: Path) -> None:

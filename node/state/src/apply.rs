@@ -9,6 +9,7 @@ mod finish;
 mod gap;
 mod import;
 mod jobs;
+mod markers;
 mod restore;
 mod schedules;
 mod stream_changes;
@@ -259,7 +260,7 @@ impl State {
                 outcome
             }
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
-            Command::Steer(steering, serials) => self.steer_jobs(origin, &record.topic, steering, serials),
+            Command::Steer(steering, serials) => self.steer_jobs(origin, record, steering, serials),
             Command::Signal(op) => self.apply_signal(op, record),
             Command::Step(_) => unreachable!("a step is applied with its messages"),
             Command::Note { .. } => unreachable!("a note is applied with its answer"),
@@ -272,6 +273,9 @@ impl State {
             }
             Command::Publish if let Some(run) = &record.extras().schedule_op => {
                 self.apply_schedule(origin.log_index, record, run)
+            }
+            Command::Group(op) if self.frees_running_name(&record.topic, op) => {
+                PublishOutcome::Work(WorkOutcome::UniqueJobsRun)
             }
             Command::Group(op) if self.format.at_least(3) => {
                 let env = self.now().with(&self.topics);

@@ -38,7 +38,7 @@ pub use self::{
     figures::{HISTOGRAM_BOUNDS_MS, NameTotals},
 };
 pub(crate) use self::{
-    card::{Card, Claim, Crash, End, Run, Slot, digest},
+    card::{Cancellation, Card, Claim, Crash, End, Run, Slot, digest},
     cards::{Cards, PageKey},
     figures::{Sighting, short_version},
     joins::{Child, Chore, Join, Joins, Outcome, Phase},

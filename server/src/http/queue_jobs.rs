@@ -135,13 +135,37 @@ async fn retry(
     answer(handle(&gateway, &names)?.retry().await)
 }
 
+/// How to cancel a job.
+#[derive(JsonSchema)]
+struct CancelOptions {
+    /// Asks a Python worker with processes to kill the handler's process. The default is false.
+    #[schemars(with = "Option<bool>")]
+    kill: bool,
+}
+
+impl FromParams for CancelOptions {
+    const NAMES: &'static [&'static str] = &["kill"];
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            kill: params.flag("kill")?,
+        })
+    }
+}
+
 async fn cancel(
     State(gateway): State<GatewayState>,
     PathOf(names): PathOf<(String, String)>,
     _: QueryOf<NoParams>,
-    _: JsonBody<NoKeys>,
+    JsonBody(CancelOptions { kill }): JsonBody<CancelOptions>,
 ) -> Result<Json<Steered>, ApiError> {
-    answer(handle(&gateway, &names)?.cancel().await)
+    let job = handle(&gateway, &names)?;
+    answer(if kill {
+        job.kill().await
+    } else {
+        job.cancel().await
+    })
 }
 
 fn handle(gateway: &GatewayState, (queue, id): &(String, String)) -> Result<JobHandle, ApiError> {

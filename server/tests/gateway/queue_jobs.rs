@@ -49,6 +49,57 @@ fn each(list: &Value, key: &str) -> Value {
 }
 
 #[test]
+fn a_unique_name_finds_and_cancels_a_started_job_with_its_successor() {
+    let home = real_node("");
+    let add = |id: &str, unique: &str| {
+        post(
+            &home,
+            "",
+            &json!({"id": id, "unique": unique, "on_duplicate": "replace"}),
+            200,
+        )
+    };
+    let found = |query: &str| each(&get(&home, &format!("?unique=r-1{query}"), 200)["jobs"], "id");
+    for (id, verb, answer) in [
+        ("done", "ack", json!({})),
+        ("dead", "reject", json!({})),
+        ("started", "nack", json!({"delay_ms": 3_600_000})),
+    ] {
+        add(id, "r-1");
+        attempt(&home, None, verb, answer);
+        get(
+            &home,
+            &format!("/{id}?wait_ms={}", if verb == "nack" { 0 } else { 25_000 }),
+            200,
+        );
+    }
+    add("next", "r-1");
+    add("other", "r-10");
+    assert_eq!(found(""), json!(["next", "started"]));
+    let page = get(&home, "?unique=r-1&limit=1", 200);
+    assert_eq!(
+        found(&format!("&next={}", page["next"].as_str().unwrap())),
+        json!(["started"])
+    );
+    for (state, id) in [
+        ("done", "done"),
+        ("dead", "dead"),
+        ("retrying", "started"),
+        ("delayed", "next"),
+    ] {
+        assert_eq!(found(&format!("&state={state}")), json!([id]));
+    }
+    post(&home, "/cancel", &json!({"unique": ""}), 400);
+    assert_eq!(post(&home, "/cancel", &json!({"unique": "r-1"}), 200)["count"], 2);
+    assert_eq!(found(""), json!([]));
+    assert_eq!(
+        post(&home, "/other/cancel", &json!({"kill": true}), 200)["count"],
+        1
+    );
+    assert_eq!(get(&home, "/other", 200)["kill_requested"], true);
+}
+
+#[test]
 fn a_wait_begins_before_its_queue_and_gets_the_whole_record() {
     let (home, error) = (real_node(""), "trace\n".repeat(1_000));
     let job = std::thread::scope(|scope| {

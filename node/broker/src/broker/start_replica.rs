@@ -262,6 +262,7 @@ impl Broker {
             raft,
             log: store,
             recovered: found,
+            next_results_warning_ms: 0.into(),
             log_format,
             disk_space,
             index,

@@ -5,7 +5,7 @@
 //! nothing there, because every job would add a key to the topic. Instead, a client that reads or subscribes to such a
 //! job's id gets a synthetic record, built from the note that has the job's result.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -22,6 +22,8 @@ use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Re
 /// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const NOTHING: &[u8] = b"null";
+/// A node warns at most so often about readers that miss results.
+const QUIET_MS: u64 = 600_000;
 
 /// Identifies the job of a result that is written to `results.<queue>`, where older client libraries read it.
 pub(crate) struct Address {
@@ -71,6 +73,22 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
 }
 
 impl Replica {
+    /// Logs that a reader of the whole `topic` misses results, if that is `results.<queue>`. An older library cannot say so.
+    pub(crate) fn warn_of_missed_results(&self, topic: &str) {
+        let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
+            return;
+        };
+        let (state, quiet_until_ms) = (self.state.read(), &self.next_results_warning_ms);
+        if state.jobs.has_queue(queue) && state.clock_ms >= quiet_until_ms.load(Ordering::Relaxed) {
+            quiet_until_ms.store(state.clock_ms + QUIET_MS, Ordering::Relaxed);
+            tracing::warn!(
+                target: "node",
+                "a client reads all of {topic}, which lacks the results of jobs from libraries since 0.3.0: await each \
+                 result by its job's id, or let the handler publish it to a topic of your own"
+            );
+        }
+    }
+
     /// Answers a read of the key `id` in the topic `results.<queue>` when that topic has no record of the job's result.
     /// Builds a synthetic record from the job, and gives it the topic's next offset.
     pub(crate) async fn result_as_record(

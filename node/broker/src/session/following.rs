@@ -38,6 +38,9 @@ impl Session {
         let replica = self.local_replica().await?;
         let subjects: Option<Box<str>> = keys.as_ref().map(Keys::as_str).map(Into::into);
         self.check_keys(pattern, subjects.as_deref())?;
+        if keys.is_none() {
+            replica.warn_of_missed_results(pattern);
+        }
         let wants_stored = request.table || request.start != SubscribeStart::New;
         let results = subjects
             .as_deref()

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     job::{
-        Enqueued, JOBS_FORMAT, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WAITS, Steered,
-        Steering, WorkerInfo,
+        Enqueued, FLOWS_FORMAT, JOBS_FORMAT, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WAITS,
+        Steered, Steering, WorkerInfo,
     },
-    job_op::{JobOp, JobOutcome, serial_at},
+    job_op::{HEADER_KILL, JobOp, JobOutcome, serial_at},
     line::JobReply,
     record::{Extras, Record},
     rpc::PublishOutcome,
@@ -182,23 +182,42 @@ impl Session {
         job: &JobRef,
         steering: Steering,
     ) -> Result<Steered, GroupRefusal> {
+        self.steer_one(queue, job, steering, false).await
+    }
+
+    /// Cancels one job, and asks its worker to kill the handler's process. The job may be cancelled already.
+    pub async fn kill_job(&self, queue: &str, job: &JobRef) -> Result<Steered, GroupRefusal> {
+        self.steer_one(queue, job, Steering::Cancel, true).await
+    }
+
+    async fn steer_one(
+        &self,
+        queue: &str,
+        job: &JobRef,
+        steering: Steering,
+        kills: bool,
+    ) -> Result<Steered, GroupRefusal> {
         let mut entry = self.audit(action_of(steering), queue);
         let steer = async {
             let of_others = self
                 .right_or_ownership(SubjectUse::manage(queue, None), steering == Steering::Cancel)
                 .await?;
             let replica = self.replica_of_queue(queue).await?;
+            if kills && replica.log_format.current() < FLOWS_FORMAT {
+                return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(FLOWS_FORMAT)));
+            }
             let Some(view) = replica.find_job(queue, job).await? else {
                 return Ok(Steered::default());
             };
             self.check_owner(&view, of_others)?;
-            entry.describe(&format!("serial={}", view.record.serial.unwrap_or(0)));
+            let mark = if kills { " kill=true" } else { "" };
+            entry.describe(&format!("serial={}{mark}", view.record.serial.unwrap_or(0)));
             let serials = Vec::from_iter(
                 view.record
                     .serial
-                    .filter(|_| can_change(steering, view.record.state)),
+                    .filter(|_| kills || can_change(steering, view.record.state)),
             );
-            let (mut steered, _) = self.steer(&replica, queue, steering, serials).await?;
+            let (mut steered, _) = self.steer(&replica, queue, steering, serials, kills).await?;
             replica
                 .await_read_index()
                 .await
@@ -228,13 +247,24 @@ impl Session {
             filter.state.map_or("any", JobStatus::word)
         ));
         let steer = async {
-            self.authorize(SubjectUse::manage(queue, None)).await?;
+            // A unique name alone stands for a job, as an id does, so the job's own user may cancel it.
+            let mut only_name = JobFilter::default();
+            only_name.unique = Some(filter.unique.clone().unwrap_or_default());
+            let owners_may = steering == Steering::Cancel && *filter == only_name;
+            let of_others = self
+                .right_or_ownership(SubjectUse::manage(queue, None), owners_may)
+                .await?;
             // A text search needs the right to read, because the number of matches reveals what the jobs contain.
             if filter.find.is_some() {
                 self.authorize(SubjectUse::read(queue, None)).await?;
             }
             let replica = self.replica_of_queue(queue).await?;
             let page = replica.search_jobs(queue, filter, STEP_JOBS).await?;
+            if let Some(refusal) = of_others
+                && page.jobs.iter().any(|job| job.user.as_deref() != self.user())
+            {
+                return Err(refusal.into());
+            }
             // Handle the newest jobs first, for two reasons. When cancelling, a key's lock never passes to a job that
             // is about to be cancelled. When retrying, the newest job wins if several dead jobs share a unique name.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
@@ -244,6 +274,7 @@ impl Session {
                     queue,
                     steering,
                     jobs.filter_map(|job| job.serial).collect(),
+                    false,
                 )
                 .await?;
             let again = || {
@@ -268,6 +299,7 @@ impl Session {
         queue: &str,
         steering: Steering,
         serials: Vec<u64>,
+        kills: bool,
     ) -> Result<(Steered, bool), GroupRefusal> {
         let mut steered = Steered::default();
         if serials.is_empty() {
@@ -278,6 +310,7 @@ impl Session {
             Some(JobOp::Steer { steering, serials }.into()),
         );
         let record = Record {
+            headers: Vec::from_iter(kills.then(|| (HEADER_KILL.to_owned(), String::new()))),
             extras: Extras {
                 job_op,
                 ..Extras::default()

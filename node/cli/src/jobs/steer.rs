@@ -39,7 +39,13 @@ impl SteerOptions {
         }
     }
 
-    pub(super) async fn run(&self, client: &Client, steering: Steering, is_json: bool) -> anyhow::Result<()> {
+    pub(super) async fn run(
+        &self,
+        client: &Client,
+        steering: Steering,
+        kills: bool,
+        is_json: bool,
+    ) -> anyhow::Result<()> {
         let word = if steering == Steering::Retry {
             "retried"
         } else {
@@ -49,7 +55,7 @@ impl SteerOptions {
         let steered = if self.ids.is_empty() {
             self.by_filter(client, steering, &mut total).await
         } else {
-            self.by_ids(client, steering, &mut total).await
+            self.by_ids(client, steering, kills, &mut total).await
         };
         let mut problems = match steered {
             Err(error) if total.count > 0 => {
@@ -99,6 +105,7 @@ impl SteerOptions {
         &self,
         client: &Client,
         steering: Steering,
+        kills: bool,
         total: &mut Steered,
     ) -> anyhow::Result<Vec<String>> {
         let mut problems = Vec::new();
@@ -106,6 +113,7 @@ impl SteerOptions {
             let job = client.job(&self.queue.name, id);
             let step = match steering {
                 Steering::Retry => job.retry().await,
+                Steering::Cancel if kills => job.kill().await,
                 Steering::Cancel => job.cancel().await,
             };
             let step = step.map_err(|error| self.queue.explain(error))?;

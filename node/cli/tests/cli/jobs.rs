@@ -142,6 +142,22 @@ fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
 }
 
 #[test]
+fn a_unique_name_selects_only_its_own_jobs_and_a_kill_can_follow_a_cancel() {
+    let cluster = Cluster::start(1);
+    cluster.ok("jobs add q x --id a --unique remind-1 --delay 1h");
+    cluster.ok("jobs add q remind-1 --id b --unique remind-10");
+    assert_eq!(listed(&cluster, "jobs q --unique remind-1", "id"), ["a"]);
+    assert_eq!(cluster.ok("jobs cancel q --unique remind-1"), "cancelled: 1\n");
+    assert_eq!(cluster.ok("jobs cancel q --unique remind-1"), "cancelled: 0\n");
+
+    says(&cluster, "jobs cancel q --all --kill", 2, "ID");
+    assert_eq!(cluster.ok("jobs cancel q b"), "cancelled: 1\n");
+    assert!(document(&cluster, "jobs show q b")["kill_requested"].is_null());
+    cluster.ok("jobs cancel q b --kill");
+    assert_eq!(document(&cluster, "jobs show q b")["kill_requested"], true);
+}
+
+#[test]
 fn the_list_of_queues_says_when_ended_jobs_go_early() {
     let cluster = Cluster::start_with(1, "limits: { max_ended_jobs: 1000 }\n");
     cluster.publish_lines(&["q", "--queue"], numbered(3_000).as_bytes());

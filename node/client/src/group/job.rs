@@ -168,6 +168,16 @@ impl JobHandle {
         }
     }
 
+    /// Like [`Self::cancel`], and asks a Python worker with processes to kill the handler's process. The job may be cancelled
+    /// already. It needs log format 6.
+    pub async fn kill(&self) -> Result<Steered, WorkError> {
+        let (queue, job) = (self.queue.clone(), self.job.clone());
+        let request = JobRequest::Kill { queue, job };
+        self.client
+            .change_jobs(&self.queue, &request, self.deadline)
+            .await
+    }
+
     async fn steer(&self, steering: Steering) -> Result<Steered, WorkError> {
         let request = JobRequest::Steer {
             queue: self.queue.clone(),

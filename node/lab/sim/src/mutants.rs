@@ -171,6 +171,8 @@ pub enum Broken {
     SuccessorNotHeld,
     /// The replacement of a running job still waits after its end.
     SuccessorNeverDue,
+    /// A cancellation forgets that it asks to kill the handler's process.
+    KillForgotten,
     /// The first use of a queue applies all settings of the code.
     StartUndoesOperator,
     /// A job that has died in a crash is offered to the next worker at once.
@@ -211,6 +213,16 @@ pub enum Broken {
     ChildKeepsNoResult,
     /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
     ParkedJobLosesName,
+    /// A job with a unique name goes to sleep although its handler has asked to end first.
+    SleepBeforeCleanup,
+    /// The retry of a parent covers only the join that its last error names.
+    RetryCoversOneJoin,
+    /// A child may delete its own parent through `keep_per_key`.
+    ChildDisplacesParent,
+    /// A join ends only when its parent runs again.
+    JoinEndsLate,
+    /// A full disk drops the result of a child as soon as any other.
+    AwaitedResultGoesFirst,
     /// A dead job frees its key in spite of `on_exhausted: hold`.
     DeadJobFreesKey,
     /// A repeated record of a restore is applied again.
@@ -275,6 +287,7 @@ impl Broken {
             | Self::FiguresMissFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
+            | Self::KillForgotten
             | Self::StartUndoesOperator
             | Self::CrashClaimedTwice
             | Self::WaitMissesEnd
@@ -356,6 +369,11 @@ impl Broken {
             | Self::StepSuccessorDropped
             | Self::ChildKeepsNoResult
             | Self::ParkedJobLosesName
+            | Self::SleepBeforeCleanup
+            | Self::RetryCoversOneJoin
+            | Self::ChildDisplacesParent
+            | Self::JoinEndsLate
+            | Self::AwaitedResultGoesFirst
             | Self::DeadJobFreesKey
             | Self::StarvedQueueIgnored => return None,
         })
@@ -372,10 +390,15 @@ impl Broken {
             Self::ExcusedRetryExpires => &[[HeldKeys, FullDisk], [HeldKeys, FullDisk], [Join, FullDisk]],
             Self::OrderTrapsChildren => &[[Join, Order]],
             Self::SleeperKeepsKey => &[[Order, Join]],
-            Self::FailedJoinStaysClosed | Self::MissingResultNotRenewed => &[[Join, Cancel]],
+            Self::FailedJoinStaysClosed | Self::MissingResultNotRenewed | Self::RetryCoversOneJoin => {
+                &[[Join, Cancel]]
+            }
             Self::StepSuccessorDropped => &[[Step, Unique]],
             Self::ChildKeepsNoResult => &[[Join, Limits]],
             Self::ParkedJobLosesName => &[[HeldKeys, Replace]],
+            Self::SleepBeforeCleanup => &[[Unique, Signal]],
+            Self::ChildDisplacesParent | Self::JoinEndsLate => &[[Join, Signal]],
+            Self::AwaitedResultGoesFirst => &[[Join, FullDisk]],
             Self::DeadJobFreesKey => &[[HeldKeys, Limits]],
             Self::SuccessorNotHeld => &[[Signal, Replace]],
             Self::KeyNotLocked => &[[Order, Signal]],
@@ -429,6 +452,7 @@ impl Broken {
             | Self::FiguresMissFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
+            | Self::KillForgotten
             | Self::StartUndoesOperator
             | Self::CrashClaimedTwice
             | Self::WaitMissesEnd
@@ -543,11 +567,12 @@ pub fn switch(broken: Option<Broken>) {
         RunTakesRunningJob CancelledJobDelivered PurgeSparesRedriven DetachTakesJobs OrderTakesRunningJob
         TimeoutTakesNeighbours GroupRunsTooMany LaneRunsTooMany RateInFixedWindows RateNotInCheckpoint
         RateWakesNobody NewLaneWaitsRounds NewLanesRepeatJobs PriorityIgnored RecordMissesFailure
-        FiguresMissFailure SuccessorNotHeld SuccessorNeverDue StartUndoesOperator CrashClaimedTwice
+        FiguresMissFailure SuccessorNotHeld SuccessorNeverDue KillForgotten StartUndoesOperator CrashClaimedTwice
         StepsNotAnnounced StepNotFenced StepsToAnyWorker EarlySignalLost ParentWakesEarly
         DeletedChildNotCounted ChildrenOutliveParent StepsOutliveJob CancelledJobNotExtended
         LateExtensionIgnored ExcusedRetryExpires OrderTrapsChildren SleeperKeepsKey FailedJoinStaysClosed
         MissingResultNotRenewed StepSuccessorDropped ChildKeepsNoResult ParkedJobLosesName DeadJobFreesKey
+        SleepBeforeCleanup RetryCoversOneJoin ChildDisplacesParent JoinEndsLate AwaitedResultGoesFirst
         RestoreNotFenced RestoreDropsNotes RestoreDropsPending AbortedRestoreStays RestoresNotInCheckpoint
         WaitMissesEnd NotesMatchPatterns
     });

@@ -123,8 +123,13 @@ class JobHandle(Generic[T_co]):
     retry = blocking(aretry)
 
     @on_loop
-    async def acancel(self) -> bool:
-        """Ends the job, also if it is delayed or runs. Returns whether it is cancelled now."""
+    async def acancel(self, *, kill: bool = False) -> bool:
+        """Ends the job, also if it is delayed or runs. Returns whether it is cancelled now.
+
+        With `kill`, a worker with `--processes` kills the handler's process, even after an earlier cancellation.
+        """
+        if kill:
+            return (await self._ask(" --cancel --kill")).get("state") == "cancelled"
         if not await self._client._cluster.has_records(asks_again=True):
             return await compat.cancel(self._client._cluster, self._job)
         try:

@@ -7,6 +7,7 @@ import inspect
 import os
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from . import middleware, tracing
@@ -15,11 +16,11 @@ from .declarations import by
 from .errors import Refused, Seconds, WiberError
 from .handle import JobHandle
 from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
-from .notices import with_unit
+from .notices import is_overridden, with_unit
 from .outbox import writing
 from .steering import Limit, Steering
 from .steps import STEP, Step
-from .store import pieces, store
+from .store import Stored, pieces, store
 from .tasks import AsyncTask, Task, TaskDecorator, TaskOptions
 from .threads import blocking, on_loop
 from .worker import DECORATED, Handler, Worker, WorkerOptions
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
+#: While an enqueue calls an overridden `message`, the first job's middleware goes on its stack, to surround the commit.
+_SENDING: ContextVar[list[ExitStack]] = ContextVar("wiber enqueue")
 
 
 def _swallowed() -> WiberError:
@@ -117,6 +120,8 @@ class Queue(Steering):
         """Returns a job for `enqueue_many` or `Client.batch`."""
         if options.get("tx") is not None:
             raise TypeError("a message is stored with its batch; pass tx to enqueue or enqueue_many")
+        if stacks := _SENDING.get(None):
+            return self._begin(stacks.pop(), "send", data, options)[0]
         with ExitStack() as stack:
             return self._begin(stack, "create", data, options)[0]
         raise _swallowed()
@@ -125,7 +130,7 @@ class Queue(Steering):
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
         tx = self._take_tx(options)
         with ExitStack() as stack:
-            message, span = self._begin(stack, "send", data, options)
+            message, span = self._to_send(stack, data, options)
             if tx is not None:
                 return self._ahead(message, (await writing.ainsert(tx, [message]))[0], span)
             if step := self._step():
@@ -137,7 +142,7 @@ class Queue(Steering):
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
         tx = self._take_tx(options)
         with ExitStack() as stack:
-            message, span = self._begin(stack, "send", data, options)
+            message, span = self._to_send(stack, data, options)
             if tx is not None:
                 return self._ahead(message, writing.insert(tx, [message])[0], span)
             if step := self._step():
@@ -173,6 +178,15 @@ class Queue(Steering):
             span.set_attribute(tracing.MESSAGE_ID, id)
         return task._typed(handle) if task else handle
 
+    def _to_send(self, stack: ExitStack, data: Any, options: JobOptions) -> tuple[Message, Any]:
+        if not is_overridden(self.message):
+            return self._begin(stack, "send", data, options)
+        token = _SENDING.set([stack])
+        try:
+            return self.message(data, **options), None
+        finally:
+            _SENDING.reset(token)
+
     def _begin(self, stack: ExitStack, operation: str, data: Any, options: JobOptions) -> tuple[Message, Any]:
         """Enters the span and the middleware, in the caller's thread. Returns the job's message, and the span."""
         span = stack.enter_context(tracing.producer(operation, self.name, options.get("name")))
@@ -186,7 +200,16 @@ class Queue(Steering):
     @on_loop
     async def _store(self, message: Message, span: Any) -> JobHandle:
         client = self.client
-        [stored] = await store(client._cluster, [message], False)
+
+        async def enqueue() -> Stored:
+            return (await store(client._cluster, [message], False))[0]
+
+        if is_overridden(client.abatch):
+            message._enqueue = enqueue
+            [job] = await client.abatch([message])
+            stored = Stored(job.id, job.duplicate, job.offset, job.offset and 2 * job.offset)
+        else:
+            stored = await enqueue()
         if span:
             span.set_attribute(tracing.MESSAGE_ID, stored.id)
         return self._handle(client, stored)

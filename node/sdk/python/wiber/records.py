@@ -124,6 +124,8 @@ class JobFilter(TypedDict, total=False):
     state: Status | None
     name: str | None
     key: str | int | None
+    #: The job has exactly this unique name. Dead and ended jobs match only if `state` asks for them.
+    unique: str | int | None
     #: The job's id, name, key, data, result or an error contains this text.
     find: str | None
     #: The job was enqueued at this date or later.
@@ -226,6 +228,7 @@ def filter_options(given: JobFilter) -> dict[str, object]:
         "state": None if state is None else word(state, "a state"),
         "name": escaped(label(given.get("name"), "the name of a job"), "a name"),
         "key": escaped(given.get("key"), "a key"),
+        "unique": escaped(given.get("unique"), "a unique name"),
         "find": escaped(given.get("find"), "the text to find"),
         "since_ms": since and max(int(since.timestamp() * 1000), 0),
     }

@@ -84,16 +84,18 @@ def serve(workers: Sequence[Worker], grace: float | None, probe: int | str | Non
         if probe is not None:
             stack.enter_context(probes.serving(probe, workers))
         for relay in list(UNSTARTED):
-            stack.enter_context(relay)
+            stack.enter_context(relay)._waiting.append(news.put)
         if pool:
             stack.enter_context(pool).ended.add_done_callback(news.put)
         for worker in workers:
-            worker._start(pool).ended.add_done_callback(news.put)
-        news.get()
+            worker._start_pool = pool
+            worker.start()
+            (worker._shift or worker._start(pool)).ended.add_done_callback(news.put)
+        cause = news.get()
         for number in _signal_handlers:
             signal.signal(number, signal.SIG_DFL)
         log.info("stopping when the running jobs have ended")
-        stops = [threads.submit(worker.astop(grace)) for worker in workers]
-        for error in [stop.exception() for stop in stops]:
-            if error:
+        stops = [threads.submit(worker._astop(grace)) for worker in workers]
+        for error in [*(stop.exception() for stop in stops), cause]:
+            if isinstance(error, BaseException):
                 raise error

@@ -89,14 +89,16 @@ class Schedules:
     async def delete(self, name: str) -> None:
         cluster, name, final = self._cluster, _named(name), ["no_schedule", "no_group"]
         has_records = await cluster.has_records(asks_again=True)
-        if not has_records and await compat.schedule_owner(cluster, name) != self._queue:
-            return
         try:
-            command = line("SCHEDULE", name, queue=has_records and self._queue, delete=True)
-            await cluster.ask(command, changes=True, final=final)
+            if has_records or await compat.schedule_owner(cluster, name) == self._queue:
+                command = line("SCHEDULE", name, queue=has_records and self._queue, delete=True)
+                await cluster.ask(command, changes=True, final=final)
+                return
         except Refused as error:
             if error.code not in final:
                 raise
+        if (owner := await compat.schedule_owner(cluster, name)) and owner != self._queue:
+            log.warning("%s has no schedule %s, and that of %s stays; unschedule it there", self._queue, name, owner)
 
     async def list(self) -> list[Schedule]:
         has_records, found, after = await self._cluster.has_records(asks_again=True), [], None

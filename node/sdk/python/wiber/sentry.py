@@ -1,6 +1,8 @@
 """Lets Sentry's SDK see each attempt on its own, and each dead job. It does nothing unless the program imports that."""
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import Context
 from typing import Any
 
@@ -20,3 +22,16 @@ def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
         return
     if not getattr(sdk.get_client().get_integration("logging"), "_event_handler", None):
         sdk.capture_exception(error, extras=extra)
+
+
+@contextmanager
+def suppressed() -> Iterator[None]:
+    """Drops all spans, whatever the program's sampler says, by giving them an unsampled parent. Errors are still sent."""
+    traces = sys.modules.get("sentry_sdk.traces")
+    # Versions without these classes make no trace of a query that has no parent.
+    parent = getattr(traces, "NoOpStreamedSpan", None) or getattr(traces, "NoOpSpan", None)
+    if parent and (new_scope := getattr(sys.modules["sentry_sdk"], "new_scope", None)):
+        with new_scope() as scope, parent(scope=scope):
+            yield
+    else:
+        yield

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import functools
 import importlib.util
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
+from . import sentry
 from .errors import Defer, Sleeping
 
 if TYPE_CHECKING:
@@ -100,3 +102,16 @@ def consumer(job: Job) -> AbstractContextManager[object]:
         "messaging.wiber.job.attempt": job.attempt,
     }
     return _Span("process", job.topic, attributes, job)
+
+
+@contextmanager
+def suppressed() -> Iterator[None]:
+    """Keeps OpenTelemetry and Sentry from making a trace of each query."""
+    with sentry.suppressed(), ExitStack() as stack:
+        if _is_installed() and _has_provider():
+            from opentelemetry import context, trace
+
+            # Some instrumentations ignore the key, and some samplers ignore the unsampled parent.
+            parent = trace.set_span_in_context(trace.NonRecordingSpan(trace.SpanContext(1, 1, is_remote=False)))
+            stack.callback(context.detach, context.attach(context.set_value("suppress_instrumentation", True, parent)))
+        yield

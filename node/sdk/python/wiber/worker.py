@@ -16,7 +16,7 @@ from .errors import Seconds, UnknownTask, seconds
 from .job import CURRENT, Job
 from .message import label, printable, refuse_others
 from .middleware import OnDead, checked_hook
-from .notices import warn_once
+from .notices import is_overridden, warn_once
 from .shift import Shift
 from .tasks import Task, add_task
 from .threads import blocking, on_loop
@@ -62,6 +62,9 @@ class Worker:
     `WorkerOptions` has the options. Use the worker in `with` or `async with`, or pass it to `run`.
     """
 
+    #: The processes that `start` uses, under `--processes`.
+    _start_pool: Pool | None = None
+
     def __init__(
         self, queue: Queue, handler: Handler | Sequence[Task[..., Any]] | None = None, **options: Unpack[WorkerOptions]
     ) -> None:
@@ -100,6 +103,8 @@ class Worker:
             raise ValueError(f"the concurrency is 1 to 1024, not {self.concurrency}")
         if self.cron and self._tasks is not None:
             raise TypeError("a worker of tasks has no cron; write @queue.task(cron=…)")
+        if self.cron and is_overridden(self.queue.aschedule):
+            warn_once(f"the cron of the worker of {self.queue.name} skips your aschedule; call that method yourself")
         if self.zone and not self.cron:
             warn_once(f"the worker of {self.queue.name} has a zone without a cron, which has no effect")
 
@@ -134,7 +139,7 @@ class Worker:
 
     def start(self) -> None:
         """Starts to take jobs, and waits for no cluster. An `async` handler runs on the current event loop, if any."""
-        self._start(None)
+        self._start(self._start_pool)
 
     def _check(self) -> None:
         if self._tasks == {}:
@@ -183,7 +188,11 @@ class Worker:
         functions = [self.handler, *(task.function for task in (self._tasks or {}).values())]
         if shift and loop and shift.caller.given_loop is loop and any(map(inspect.iscoroutinefunction, functions)):
             raise RuntimeError("this would block the loop of the handler; use `async with` or `await astop()`")
-        blocking(self.astop)(grace)
+        blocking(self._astop)(grace)
+
+    async def _astop(self, grace: Seconds | None) -> None:
+        """An overridden `astop` may take no argument, as in version 0.2.0."""
+        await (self.astop() if grace is None else self.astop(grace))
 
     def __enter__(self) -> Self:
         self.start()
@@ -197,3 +206,10 @@ class Worker:
 
     async def __aexit__(self, *_: object) -> None:
         await self.astop()
+
+
+def run(*workers: Worker) -> None:
+    """`wiber.run`, at its place in version 0.2.0."""
+    from . import runner
+
+    runner.run(*workers)

@@ -3,11 +3,14 @@
 import { hooks } from "./builtins.js";
 
 interface Scope {
+  setSDKProcessingMetadata(data: object): void;
   captureException(error: unknown, hint: object): void;
   getClient(): { flush(timeoutMs: number): PromiseLike<unknown> } | undefined;
 }
 
 interface Sentry {
+  suppressTracing?<T>(work: () => T): T;
+  withScope<T>(work: (scope: Scope) => T): T;
   withIsolationScope<T>(work: () => T): T;
   getCurrentScope(): Scope;
 }
@@ -31,6 +34,17 @@ export function inFreshContext<T>(work: () => T): T {
   const resource = root.runInAsyncScope(newResource);
   const tracker = sentry();
   return resource.runInAsyncScope(tracker ? () => tracker.withIsolationScope(work) : work);
+}
+
+/** Does what `Sentry.suppressTracing` does, if the program has started Sentry. */
+export function withoutSentrySpans<T>(work: () => T): T {
+  const tracker = sentry();
+  if (!tracker) return work();
+  if (tracker.suppressTracing) return tracker.suppressTracing(work);
+  return tracker.withScope((scope) => {
+    scope.setSDKProcessingMetadata({ __SENTRY_SUPPRESS_TRACING__: true });
+    return work();
+  });
 }
 
 /** Sends an error to Sentry, if the program has started that. Waits for it, because the process may be about to exit. */

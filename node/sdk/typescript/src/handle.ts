@@ -104,7 +104,11 @@ export class JobHandle<Result = unknown> {
   }
 
   /** Ends the job, also if it is delayed or runs. Returns whether it is cancelled now. */
-  async cancel(): Promise<boolean> {
+  cancel(): Promise<boolean>;
+  /** With `kill`, a Python worker with `--processes` kills the handler's process, even after an earlier cancellation. */
+  cancel(options: { kill?: boolean }): Promise<boolean>;
+  async cancel(options?: { kill?: boolean }): Promise<boolean> {
+    if (options?.kill === true) return (await this.#ask(" --cancel --kill"))?.state === "cancelled";
     if (!(await this.#cluster.hasRecords(true))) return compat.cancel(this.#cluster, this.#job);
     try {
       const steered = await this.#ask(" --cancel");

@@ -29,6 +29,8 @@ import { pieces, type Stored, store } from "./store.js";
 import { newTask, type Task, type TaskOptions } from "./task.js";
 
 const MAX_PAGE = 1_000;
+/** Whether `enqueue` is calling `message`. It then runs the middleware itself, around the commit. */
+let isEnqueueing = false;
 
 /** A setting that is left out stays as it is, so the defaults are those of a new queue. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
 export interface QueueOptions {
@@ -185,7 +187,7 @@ export class Queue<Data = unknown, Result = unknown> {
   /** Returns a job for `enqueueMany`, `job.enqueue`, `job.join` or `Client.batch`. */
   message(data: Data, options: JobOptions = {}): Message<Result> {
     const message = this.draft(data, options) as Message<Result>;
-    if (!watchesEnqueues()) return message;
+    if (isEnqueueing || !watchesEnqueues()) return message;
     message.ready = Promise.all([message.ready, aroundEnqueue(message, "create", () => message)]);
     // The call that stores the job awaits it, and throws its error.
     message.ready.catch(() => {});
@@ -194,12 +196,23 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. Inside `job.step`, it is stored with the step. */
   async enqueue(data: Data, { tx, ...options }: JobOptions & TxOption = {}): Promise<JobHandle<Result>> {
-    const { cluster } = this.client;
+    const { client } = this;
+    const { cluster } = client;
     const held = tx === undefined && stepFor(cluster)?.hold([this.message(data, options)]);
     if (held) return new JobHandle(cluster, this.name, (await held)[0] as Stored);
-    const message = this.draft(data, options);
-    const commit = async () =>
-      (await (usesOutbox(tx) ? insert(tx, [message]) : store(cluster, [message], false)))[0] as Stored;
+    // Programs override `message` and `Client.batch`, so the job goes through both.
+    let message: Message;
+    try {
+      isEnqueueing = true;
+      message = this.message(data, options);
+    } finally {
+      isEnqueueing = false;
+    }
+    const commit = async () => {
+      message.enqueue = {};
+      const [answer] = await (usesOutbox(tx) ? insert(tx, [message]) : client.batch([message]));
+      return (message.enqueue.stored ?? { duplicate: false, ...answer }) as Stored;
+    };
     const stored = await (watchesEnqueues() ? aroundEnqueue(message, "send", commit) : commit());
     return new JobHandle(cluster, this.name, stored);
   }

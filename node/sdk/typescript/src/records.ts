@@ -107,6 +107,8 @@ export interface JobFilter {
   state?: JobStatus;
   name?: string;
   key?: string | number;
+  /** The job has exactly this unique name. Dead and ended jobs match only if `state` asks for them. */
+  unique?: string | number;
   /** The job's id, name, key, data, result or an error contains this text. */
   find?: string;
   /** The job was enqueued at this date or later. */
@@ -242,12 +244,21 @@ export function progressOf({ state, error, sleeps_in, held_up }: JobFields): str
 }
 
 /** @internal */
-export function filterOptions({ state, name, key, find, since, ...others }: JobFilter): Record<string, unknown> {
+export function filterOptions({
+  state,
+  name,
+  key,
+  unique,
+  find,
+  since,
+  ...others
+}: JobFilter): Record<string, unknown> {
   refuseOthers(others, "a filter");
   return {
     state: state === undefined ? undefined : word(state, "a state"),
     name: escaped(name, "a name"),
     key: escaped(key, "a key"),
+    unique: escaped(unique, "a unique name"),
     find: escaped(find, "the text to find"),
     sinceMs: unix(since) && Math.max(Number(since), 0),
   };

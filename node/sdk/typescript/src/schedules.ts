@@ -103,12 +103,16 @@ export class Schedules {
   async delete(name: string): Promise<void> {
     const [{ cluster, queue }, words, final] = [this, ["SCHEDULE", named(name)], ["no_schedule", "no_group"]];
     const hasRecords = await cluster.hasRecords(true);
-    if (!hasRecords && (await compat.scheduleOwner(cluster, name)) !== queue) return;
     try {
-      await cluster.ask(line(words, { queue: hasRecords && queue, delete: true }), { changes: true, final });
+      if (hasRecords || (await compat.scheduleOwner(cluster, name)) === queue) {
+        await cluster.ask(line(words, { queue: hasRecords && queue, delete: true }), { changes: true, final });
+        return;
+      }
     } catch (error) {
       if (!final.includes(codeOf(error))) throw error;
     }
+    const owner = (await compat.scheduleOwner(cluster, name)) ?? queue;
+    if (owner !== queue) log.warn(`${queue} has no schedule ${name}, and that of ${owner} stays; unschedule it there`);
   }
 
   async list(): Promise<Schedule[]> {

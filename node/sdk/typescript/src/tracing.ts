@@ -1,5 +1,6 @@
 /** Carries the trace of a request into its job. OpenTelemetry registers itself globally, so it need not be imported. */
 
+import { withoutSentrySpans } from "./context.js";
 import { described } from "./describe.js";
 import { Defer } from "./errors.js";
 import type { Job } from "./job.js";
@@ -16,7 +17,10 @@ interface Span {
 }
 
 interface Api {
-  context?: { active(): unknown };
+  context?: {
+    active(): { setValue(key: symbol, value: unknown): unknown };
+    with<T>(context: unknown, work: () => T): T;
+  };
   propagation?: {
     inject(context: unknown, carrier: Headers, setter: object): void;
     extract(context: unknown, carrier: Headers, getter: object): unknown;
@@ -36,6 +40,7 @@ const access = {
 };
 
 const API = Symbol.for("opentelemetry.js.api.1");
+const SUPPRESS = Symbol.for("OpenTelemetry SDK Context Key SUPPRESS_TRACING");
 
 function api(): Api {
   return (globalThis as { [API]?: Api })[API] ?? {};
@@ -48,6 +53,12 @@ export function traceHeaders(): Headers | undefined {
   propagation?.inject(context.active(), found, access);
   const { traceparent, tracestate }: Headers = found;
   return { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }) };
+}
+
+/** Keeps OpenTelemetry and Sentry from making a trace of each query. */
+export function untraced<T>(work: () => T): T {
+  const { context } = api();
+  return withoutSentrySpans(() => (context ? context.with(context.active().setValue(SUPPRESS, true), work) : work()));
 }
 
 export function isTracing(): boolean {

@@ -118,6 +118,8 @@ export class Worker<Data = unknown, Result = unknown> {
     this.functions = tasks ? [...new Set(tasks)] : [handler];
     if (cron && tasks) throw new TypeError("the jobs of a worker's cron would name no task; give the cron to a task");
     if (zone && !cron) log.warn(`the zone of the worker of ${this.queueName} has no effect without a cron`);
+    if (cron && typeof queue !== "string" && String(queue.schedule) !== String(Queue.prototype.schedule))
+      log.warn(`the cron of the worker of ${this.queueName} skips your schedule method; call that method yourself`);
     if (cron) this.#schedules.set(this.queueName, { cron, zone });
     for (const [task, { schedule }] of named) if (schedule) this.#schedules.set(task, schedule);
     if (!(Number.isInteger(concurrency) && concurrency >= 1 && concurrency <= 1_024)) {

@@ -50,14 +50,14 @@ fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
                 verdict: Verdict::Ack,
             },
         ),
-        JobWrite::Fail(fail) => work(
+        JobWrite::Fail(fail) | JobWrite::FailInJoin(fail, _) => work(
             &fail.queue,
             WorkRequest::Answer {
                 receipt: fail.receipt.clone(),
                 verdict: fail.verdict(),
             },
         ),
-        JobWrite::Step(step) => work(
+        JobWrite::Step(step) | JobWrite::StayingStep(step) => work(
             &step.queue,
             WorkRequest::Answer {
                 receipt: step.receipt.clone(),
@@ -93,6 +93,7 @@ impl Reader<'_> {
         if self.await_turn(&like).await.is_none() {
             return Next::Drop;
         }
+        let join = write.failed_join().map(str::to_owned);
         match write {
             JobWrite::Enqueue(message, options) => {
                 let body_bytes = message.body_bytes;
@@ -100,9 +101,10 @@ impl Reader<'_> {
                 self.begin_message(checked, body_bytes, lines).await
             }
             JobWrite::Done(done) => more(self.begin_done(done, lines).await),
-            JobWrite::Step(step) => more(self.begin_step(step, lines).await),
-            JobWrite::Fail(fail) => {
-                let taken = match self.writer.fail(fail).await {
+            JobWrite::Step(step) => more(self.begin_step(step, false, lines).await),
+            JobWrite::StayingStep(step) => more(self.begin_step(step, true, lines).await),
+            JobWrite::Fail(fail) | JobWrite::FailInJoin(fail, _) => {
+                let taken = match self.writer.fail(fail, join).await {
                     Ok(()) => self.submit_if_full().await,
                     Err(error) => self.step(Step::Line(refusals::write(error))).await,
                 };
@@ -113,9 +115,14 @@ impl Reader<'_> {
         }
     }
 
-    async fn begin_step(&mut self, command: StepCommand, lines: &mut LineSplitter) -> Option<()> {
+    async fn begin_step(
+        &mut self,
+        command: StepCommand,
+        stays: bool,
+        lines: &mut LineSplitter,
+    ) -> Option<()> {
         let (bytes, with) = (command.value_bytes, command.with);
-        let answer = match self.writer.step(command).await {
+        let answer = match self.writer.step(command, stays).await {
             Ok(Some(step)) => {
                 lines.expect_body(bytes.try_into().ok()?);
                 self.awaited = Some(Awaited::Value(step.into(), with));

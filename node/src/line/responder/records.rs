@@ -107,12 +107,13 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             let found = session.job_outline(queue, job, &account).await;
             (&**queue, found.map(|job| JobReply::Job(job.map(Box::new))))
         }
-        JobRequest::Steer { queue, job, steering } => (
+        JobRequest::Steer { queue, job, steering } => {
+            let steered = session.steer_job(queue, job, *steering).await;
+            (&**queue, steered.map(JobReply::Steered))
+        }
+        JobRequest::Kill { queue, job } => (
             &**queue,
-            session
-                .steer_job(queue, job, *steering)
-                .await
-                .map(JobReply::Steered),
+            session.kill_job(queue, job).await.map(JobReply::Steered),
         ),
         JobRequest::Search { queue, filter, limit } => (
             &**queue,
@@ -125,13 +126,10 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             queue,
             filter,
             steering,
-        } => (
-            &**queue,
-            session
-                .steer_jobs(queue, filter, *steering)
-                .await
-                .map(JobReply::Steered),
-        ),
+        } => {
+            let steered = session.steer_jobs(queue, filter, *steering).await;
+            (&**queue, steered.map(JobReply::Steered))
+        }
         JobRequest::Crashed { queue, reported } => {
             let claimed = match reported {
                 Some(ticket) => session.crash_reported(queue, *ticket).await.map(|()| None),

@@ -77,9 +77,29 @@ pub(crate) struct End {
     /// The hash of a done job's key. It lets a purge of that key find the result even after the job's message is
     /// deleted.
     pub key: Option<u64>,
-    /// The id of the job that has replaced this one.
-    pub successor: Option<String>,
+    pub cancellation: Cancellation,
     pub crash: Option<Crash>,
+}
+
+/// The details of a job's cancellation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Cancellation {
+    /// There are no details, or the job has ended in another way.
+    #[default]
+    Plain,
+    /// The job with this id has replaced the job before its start.
+    ReplacedBy(String),
+    /// The worker shall kill the handler's process. Cards have this variant from log format 6 on.
+    Kill,
+}
+
+impl Cancellation {
+    pub(crate) fn successor(&self) -> Option<&str> {
+        match self {
+            Self::ReplacedBy(id) => Some(id),
+            Self::Plain | Self::Kill => None,
+        }
+    }
 }
 
 /// Marks a job that died by a crash or timeout. The mark stays until a worker has reported the death to its
@@ -125,7 +145,8 @@ wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
     struct Run { attempt, worker, version, host, start_ms, end, error }
-    struct End { state, clock_ms, date_ms, result, key, successor, crash }
+    struct End { state, clock_ms, date_ms, result, key, cancellation, crash }
+    enum Cancellation { 0 => Plain, 1 => ReplacedBy(id), 2 => Kill }
     struct Crash { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom, 4 => EmptyNote(offset) }
     struct Claim { name, series_ms, deadline_ms, held }

@@ -9,7 +9,7 @@ use wiber_protocol::{
     wire,
 };
 
-use super::{Card, Jobs, Slot, Stage, StoredResult, labels::Label};
+use super::{Cancellation, Card, Jobs, Slot, Stage, StoredResult, labels::Label};
 use crate::shift::Shift;
 
 #[derive(Debug)]
@@ -137,6 +137,10 @@ impl Jobs {
         }
         if let Some(end) = &mut card.end {
             end.clock_ms = shift.of(end.clock_ms);
+            // No handler runs a restored job, and the receiving cluster may still have log format 5.
+            if end.cancellation == Cancellation::Kill {
+                end.cancellation = Cancellation::Plain;
+            }
             if let Some(crash) = &mut end.crash {
                 crash.due_ms = shift.of(crash.due_ms);
             }
@@ -164,7 +168,11 @@ impl Jobs {
             && card.runs.len() <= Card::KEPT_RUNS + 1
             && card.steps.len() <= MAX_STEPS + MAX_EARLY_SIGNALS
             && card.end.as_ref().is_none_or(|end| {
-                end.clock_ms <= clock_ms && end.successor.as_ref().is_none_or(|id| id.len() <= MAX_ID_BYTES)
+                end.clock_ms <= clock_ms
+                    && end
+                        .cancellation
+                        .successor()
+                        .is_none_or(|id| id.len() <= MAX_ID_BYTES)
             });
         if is_valid {
             for (label, text) in card.labels_mut().zip(&texts) {

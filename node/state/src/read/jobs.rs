@@ -22,7 +22,7 @@ use crate::{
     State,
     consumers::Key,
     delayed::Due,
-    jobs::{Card, Register, Slot, StoredResult},
+    jobs::{Cancellation, Card, Register, Slot, StoredResult},
     table::Row,
     topic::Topic,
 };
@@ -387,7 +387,8 @@ impl State {
         if let StoredResult::Released(offset) = end.result {
             note_bytes += size(&format!("{RESULTS_PREFIX}{}", register.queue), offset);
         }
-        (record.id, record.successor) = (card.id, end.successor);
+        (record.id, record.successor) = (card.id, end.cancellation.successor().map(str::to_owned));
+        record.kill_requested = end.cancellation == Cancellation::Kill;
         JobView {
             record,
             data,

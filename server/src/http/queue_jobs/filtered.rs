@@ -65,6 +65,8 @@ struct Filter {
     name: Option<String>,
     /// Only the jobs with this key.
     key: Option<String>,
+    /// Only the jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
+    unique: Option<String>,
     /// Only the jobs whose id, name, key, data, result or error contains this text, in any case of ASCII letters.
     find: Option<String>,
     /// Only the jobs that were enqueued at this time or later, in milliseconds since the Unix epoch.
@@ -79,6 +81,7 @@ from_params!(Filter {
     state: one_of(&states()),
     name: checked(check_name),
     key: checked(check_key),
+    unique: text(),
     find: text_that(FIND),
     since_ms: number(),
     until_ms: number(),
@@ -94,7 +97,7 @@ pub(super) fn states() -> Vec<(&'static str, JobStatus)> {
 
 impl Filter {
     fn tests_content(&self) -> bool {
-        self.key.is_some() || self.find.is_some()
+        self.key.is_some() || self.unique.is_some() || self.find.is_some()
     }
 }
 
@@ -103,7 +106,7 @@ impl From<Filter> for JobFilter {
         let mut filter = Self::default();
         (filter.state, filter.name, filter.key) = (asked.state, asked.name, asked.key);
         (filter.find, filter.since_ms, filter.next) = (asked.find, asked.since_ms, asked.next);
-        filter.until_ms = asked.until_ms;
+        (filter.unique, filter.until_ms) = (asked.unique, asked.until_ms);
         filter
     }
 }
@@ -119,7 +122,7 @@ struct Search {
 
 impl FromParams for Search {
     const NAMES: &'static [&'static str] = &[
-        "state", "name", "key", "find", "since_ms", "until_ms", "next", "limit",
+        "state", "name", "key", "unique", "find", "since_ms", "until_ms", "next", "limit",
     ];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
@@ -169,7 +172,7 @@ struct Selection {
 
 impl FromParams for Selection {
     const NAMES: &'static [&'static str] = &[
-        "state", "name", "key", "find", "since_ms", "until_ms", "next", "all",
+        "state", "name", "key", "unique", "find", "since_ms", "until_ms", "next", "all",
     ];
     const IS_OPTIONAL: bool = true;
 

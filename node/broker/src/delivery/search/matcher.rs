@@ -40,6 +40,8 @@ impl<'a> Matcher<'a> {
             && filter.state.is_none_or(|state| state == record.state)
             && (filter.name.is_none() || filter.name == record.name)
             && (filter.key.is_none() || filter.key == record.key)
+            && (filter.unique.is_none() || filter.unique == record.unique)
+            && (filter.held_name().is_none() || !record.state.has_ended())
             && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
             && (filter.until_ms.is_none() || last_ms.map(i64::cast_unsigned) <= filter.until_ms)
     }

@@ -10,8 +10,8 @@ use wiber_protocol::{
         JOBS_FORMAT, JobOptions, OnDuplicate, keep_result_ms,
     },
     job_op::{
-        HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, HEADER_FAILED_JOIN, JobOp, NOTES_TOPIC, Terms, Unique,
-        serial_at,
+        HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, HEADER_FAILED_JOIN, JobOp, NOTES_TOPIC, Replaceable, Terms,
+        Unique, serial_at,
     },
     jobs::{HEADER_RESULT_ERROR, QUEUE_GROUP, RESULTS_PREFIX},
     line::{DoneCommand, FailCommand, PublishCommand, check_headers},
@@ -24,7 +24,6 @@ use super::{Finish, Message, WriteError, Writer};
 use crate::{
     delivery::released_results::{Address, JSON, NOTHING, to_released},
     refusal::AccessError,
-    rights::SubjectUse,
     session::Session,
 };
 
@@ -150,22 +149,10 @@ impl Writer {
         );
         let message = self.message(command).await?;
         session.check_job_format().await?;
-        let mut may_manage = replaces
-            && match session.authorize(SubjectUse::manage(queue, None)).await {
-                Err(AccessError::Forbidden(_)) => false,
-                checked => checked.map(|()| true)?,
-            };
-        if let Some(unique) = options
-            .unique
-            .as_deref()
-            .filter(|_| may_manage && options.only_own)
-        {
-            let replica = Box::pin(session.confirmed_anew()).await?;
-            let state = replica.state.read();
-            may_manage = state
-                .user_of_delayed_name(queue, unique)
-                .is_none_or(|user| Some(user) == session.user());
-        }
+        let may_replace = match options.unique.as_deref().filter(|_| replaces) {
+            Some(unique) => Box::pin(session.may_replace(queue, unique, options.only_own)).await?,
+            None => Replaceable::None,
+        };
         let terms = Terms {
             priority: options.priority,
             max_deliveries: options.max_deliveries,
@@ -175,7 +162,7 @@ impl Writer {
                 max_delay_ms: options.max_delay_ms,
             }),
             user: session.user().map(Into::into),
-            may_manage,
+            may_replace,
             is_sole: options.is_sole,
         };
         Ok(Message {
@@ -246,14 +233,14 @@ impl Writer {
     }
 
     /// Adds the records for a failed attempt to this writer: the worker's answer, and a note with the error.
-    pub async fn fail(&mut self, command: FailCommand) -> Result<(), WriteError> {
+    pub async fn fail(&mut self, command: FailCommand, join: Option<String>) -> Result<(), WriteError> {
         let (key, receipt) = self
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
         // An older leader would count the join's name towards the size of the error, which a full disk limits.
         let format = self.session.log_format().await?;
-        let join = command.join.clone().filter(|_| format >= FLOWS_FORMAT);
+        let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
         self.add_error(&key.topic, receipt, command.error, command.kind);
         if let Some((join, note)) = join.zip(self.records.last_mut()) {

@@ -110,7 +110,7 @@ impl Client {
                 .await
             {
                 Err(WorkError::Unavailable(_)) if Instant::now() < until => sleep(backoff.next()).await,
-                answered => return answered.map_err(WorkError::naming_the_switch),
+                answered => return answered.map_err(|error| explained(request, error)),
             }
         }
     }
@@ -126,7 +126,8 @@ impl Client {
             JobRequest::Steer {
                 steering: Steering::Cancel,
                 ..
-            } => Repeat::Idempotent,
+            }
+            | JobRequest::Kill { .. } => Repeat::Idempotent,
             _ => Repeat::NotIdempotent,
         };
         let judge = |answer: &Answer, may_be_done| match JobReply::parse(&answer.reply) {
@@ -144,7 +145,20 @@ impl Client {
             .inner
             .retry_until(&line_of(request)?, repeat, Instant::now() + deadline, judge)
             .await?;
-        answered.map_err(WorkError::naming_the_switch)
+        answered.map_err(|error| explained(request, error))
+    }
+}
+
+/// Advises the switch to log format 5, unless the request needs more than that.
+fn explained(request: &JobRequest, error: WorkError) -> WorkError {
+    match request {
+        JobRequest::Kill { .. } => error,
+        JobRequest::Search { filter, .. } | JobRequest::SteerAll { filter, .. }
+            if filter.unique.is_some() =>
+        {
+            error
+        }
+        _ => error.naming_the_switch(),
     }
 }
 

@@ -64,41 +64,47 @@ impl JobValue {
 /// The error of an attempt, for [`Group::fail`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct JobFailure(FailCommand);
+pub struct JobFailure {
+    command: FailCommand,
+    join: Option<String>,
+}
 
 impl JobFailure {
     /// Asks for another attempt after the group's backoff. An error of more than 16 KiB loses its middle.
     pub fn new(error: impl Into<String>) -> Self {
-        Self(FailCommand {
-            error: error.into(),
-            ..FailCommand::default()
-        })
+        Self {
+            join: None,
+            command: FailCommand {
+                error: error.into(),
+                ..FailCommand::default()
+            },
+        }
     }
 
     /// Names the kind of the error, such as its type. It is cut to 256 bytes, so that a bad kind cannot lose the answer.
     pub fn kind(mut self, kind: Option<&str>) -> Self {
         let cut =
             |kind: &str| kind[..kind.floor_char_boundary(MAX_NAME_BYTES)].replace(char::is_control, " ");
-        self.0.kind = kind.filter(|kind| !kind.is_empty()).map(cut);
+        self.command.kind = kind.filter(|kind| !kind.is_empty()).map(cut);
         self
     }
 
     /// Names the join whose children have caused the error. From log format 6 on, a retry of the job then runs again each
     /// of those children that has no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
-        self.0.join = Some(name.into());
+        self.join = Some(name.into());
         self
     }
 
     /// Replaces the group's backoff.
     pub fn delay(mut self, delay: Option<Duration>) -> Self {
-        self.0.delay_ms = delay.map(millis);
+        self.command.delay_ms = delay.map(millis);
         self
     }
 
     /// Makes the job dead without further attempts.
     pub fn reject(mut self) -> Self {
-        (self.0.rejects, self.0.delay_ms) = (true, None);
+        (self.command.rejects, self.command.delay_ms) = (true, None);
         self
     }
 }
@@ -174,36 +180,34 @@ impl Group {
         let mut fail = FailCommand {
             queue: self.topic.to_string(),
             receipt: receipt.to_owned(),
-            ..failure.0.clone()
+            ..failure.command.clone()
         };
+        let mut join = failure.join.clone();
         if fail.error.is_empty() {
             fail.error = fail
                 .kind
                 .clone()
                 .or_else(|| {
-                    fail.join
-                        .as_ref()
+                    join.as_ref()
                         .map(|join| format!("a child of the join {join} has failed"))
                 })
                 .unwrap_or_default();
         }
-        let needs_record = |fail: &FailCommand| {
-            fail.kind.is_some() || fail.join.is_some() || stored_error(&fail.error) != fail.error
-        };
-        while &*self.name == QUEUE_GROUP && needs_record(&fail) {
+        let needs_record = fail.kind.is_some() || stored_error(&fail.error) != fail.error;
+        while &*self.name == QUEUE_GROUP && (needs_record || join.is_some()) {
             let own = if fail.rejects {
                 LastAnswer::Rejected
             } else {
                 LastAnswer::Nacked
             };
             let mut line = Vec::new();
-            JobWrite::Fail(fail.clone()).write(&mut line)?;
+            JobWrite::failure(fail.clone(), join.clone()).write(&mut line)?;
             match self
                 .send_verdict(&line.into(), JobVerbs::Preferred, receipt, own)
                 .await
             {
                 // An older node may know the verb, but not this option.
-                Err(refusal) if refusal.needs_upgrade() && fail.join.is_some() => fail.join = None,
+                Err(refusal) if refusal.needs_upgrade() && join.is_some() => join = None,
                 Err(refusal) if refusal.needs_upgrade() => break,
                 answered => return answered,
             }

@@ -338,6 +338,11 @@ fn a_successor_beside_its_running_job_is_detected() {
 }
 
 #[test]
+fn a_forgotten_request_to_kill_is_detected() {
+    is_detected_as(Broken::KillForgotten, "is wrong about the request to kill");
+}
+
+#[test]
 fn a_replacement_that_never_runs_is_detected() {
     is_detected_as(Broken::SuccessorNeverDue, "this job does not end");
 }

@@ -113,9 +113,10 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(mut rest: &'a str, usage: LineError) -> Result<Self, LineError> {
-        const FLAGS: [&str; 11] = [
+        const FLAGS: [&str; 13] = [
             "--more",
             "--no-wait",
+            "--stay",
             "--last",
             "--set",
             "--start",
@@ -123,6 +124,7 @@ impl<'a> Options<'a> {
             "--nats",
             "--retry",
             "--cancel",
+            "--kill",
             "--ahead",
             "--reject",
         ];

@@ -8,11 +8,13 @@ import logging
 import re
 import threading
 from collections.abc import Callable
+from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
-from .. import threads
+from .. import threads, tracing
 from ..client import Client, default_client
-from ..errors import Refused, Seconds, WiberError, seconds
+from ..cluster import DENIED_SECONDS
+from ..errors import Denied, Refused, Seconds, WiberError, seconds
 from ..message import MAX_BATCH
 from ..threads import blocking
 from .drivers import RELAYING, Database, database_of
@@ -63,6 +65,8 @@ class Relay:
         #: Why the relay cannot work at the moment, or `None`.
         self.problem: str | None = None
         self._running: dict[object, tuple[threading.Thread, threading.Event]] = {}
+        #: Each is called with `None` at a stop, or with the error that keeps the relay out of its cluster.
+        self._waiting: list[Callable[[Exception | None], None]] = []
         UNSTARTED.add(self)
 
     def start(self) -> None:
@@ -80,6 +84,20 @@ class Relay:
             thread, stopping = running
             stopping.set()
             thread.join(_STOP_SECONDS)
+        self._wake(None)
+
+    def wait(self) -> None:
+        """Waits for a stop, in a program that only relays. If the nodes refuse the login for 30 s, stops and raises."""
+        ends: SimpleQueue[Exception | None] = SimpleQueue()
+        self._waiting.append(ends.put)
+        if threads.this_process() in self._running and (error := ends.get()):
+            self.stop()
+            raise error
+
+    def _wake(self, error: Exception | None) -> None:
+        waiting, self._waiting = self._waiting, []
+        for wake in waiting:
+            wake(error)
 
     async def astop(self) -> None:
         """The async form of `stop`."""
@@ -99,11 +117,16 @@ class Relay:
         await self.astop()
 
     def _serve(self, client: Client, stopping: threading.Event) -> None:
-        reports = Reports()
+        reports, denied_since = Reports(), None
         while True:
             try:
-                return self._serve_connection(client, stopping, reports)
+                with tracing.suppressed():
+                    return self._serve_connection(client, stopping, reports)
             except Exception as error:  # noqa: BLE001 - Each driver has its own errors, and the relay outlasts them all.
+                is_denied = isinstance(error, Denied) and error.code != "forbidden"
+                denied_since = ((denied_since if self.problem else None) or threads.now()) if is_denied else None
+                if client._cluster.is_stranded or (denied_since and threads.now() - denied_since >= DENIED_SECONDS):
+                    self._wake(error)
                 cause = str(error).partition("\n")[0] or repr(error)
                 is_missing = re.search('wiber_outbox\\w*" does not exist|no such table', cause)
                 self.problem = cause + ("; call wiber.outbox.create_table, or run the migration" if is_missing else "")
@@ -122,7 +145,9 @@ class Relay:
             mover = _Mover(database, client, self._keep_ms, self._interval, reports)
             while True:
                 is_last = stopping.is_set()
-                pause = mover.step()
+                # The program may have started its tracer after the relay.
+                with tracing.suppressed():
+                    pause = mover.step()
                 if self.problem:
                     self.problem = None
                     log.info("the outbox is relayed again")

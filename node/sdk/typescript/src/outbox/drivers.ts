@@ -52,7 +52,17 @@ export async function run<Row = Record<string, unknown>>(database: Database, sql
   let count = 0;
   const text = sql.replaceAll("NOW_MS", NOW_MS[dialect]).replaceAll("?", () => (dialect === "sqlite" ? "?" : `$${++count}`));
   const { rows } = await database.query(text, values);
-  if (Array.isArray(rows)) return rows as Row[];
-  if (/^select | returning /.test(sql)) throw new TypeError("the outbox needs an adapter that returns an array of rows");
-  return [];
+  if (!/^select | returning /.test(sql)) return [];
+  if (!Array.isArray(rows)) throw wrongAdapter("an array of rows");
+  // TypeORM answers an update or a delete with `[rows, count]`.
+  const found: unknown[] = Array.isArray(rows[0]) && typeof rows[1] === "number" ? rows[0] : rows;
+  // An insert needs its rows only for a warning.
+  if (!sql.startsWith("insert") && found.some((row) => typeof row !== "object" || Array.isArray(row)))
+    throw wrongAdapter("each row as an object with the names of its columns");
+  return found as Row[];
+}
+
+/** @internal */
+export function wrongAdapter(expected: string): TypeError {
+  return new TypeError(`the outbox needs an adapter that returns ${expected}; the guide to the outbox has recipes`);
 }

@@ -1,14 +1,15 @@
 /** Moves the rows of an outbox to the cluster. `position.ts` says why each becomes one job. */
 
-import { events, performance } from "../builtins.js";
+import { events, performance, types } from "../builtins.js";
 import { type Client, defaultClient } from "../client.js";
-import type { Cluster } from "../cluster.js";
-import { milliseconds, Refused, WiberError } from "../errors.js";
+import { type Cluster, DENIED_MS } from "../cluster.js";
+import { Denied, milliseconds, Refused, WiberError } from "../errors.js";
 import { refuseOthers } from "../line.js";
 import { log } from "../log.js";
 import { MAX_BATCH } from "../message.js";
 import { Latch } from "../time.js";
-import { type Database, dialectOf, relaying, run } from "./drivers.js";
+import { untraced } from "../tracing.js";
+import { type Database, dialectOf, relaying, run, wrongAdapter } from "./drivers.js";
 import { COLUMNS, isSound, type Listed, listed, Position, type Row } from "./position.js";
 import { Reports } from "./reports.js";
 import { firstState, WAITING } from "./table.js";
@@ -42,6 +43,9 @@ export class Relay {
   readonly #stopping = new Latch();
   readonly #ended = new Latch();
   readonly #reports = new Reports();
+  /** Rejects each call of `wait`. */
+  readonly #waiting: ((error: Error) => void)[] = [];
+  #deniedSinceMs: number | undefined;
 
   constructor(database: Database, options: RelayOptions = {}) {
     const { client = defaultClient(), keepMs = 0, intervalMs = 25, ...others } = options;
@@ -58,7 +62,7 @@ export class Relay {
     }
     relaying.add(database);
     this.#ended.listen(() => relaying.delete(database));
-    void this.#serve(() => new Mover(database, client.cluster, ...times, this.#reports));
+    void this.#serve(client, () => new Mover(database, client.cluster, ...times, this.#reports));
   }
 
   /** Moves a last batch, and waits at most five seconds for that. Further rows stay for the next relay. */
@@ -67,8 +71,16 @@ export class Relay {
     await this.#ended.wait(STOP_MS);
   }
 
-  async #serve(newMover: () => Mover): Promise<void> {
-    do await this.#move(newMover()).catch((error) => this.#report(error));
+  /** Waits for a stop, in a program that only relays. If the nodes refuse the login for 30 s, stops and throws. */
+  wait(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#waiting.push(reject);
+      void this.#ended.wait().then(() => resolve());
+    });
+  }
+
+  async #serve(client: Client, newMover: () => Mover): Promise<void> {
+    do await this.#move(newMover()).catch((error) => this.#report(error, client.cluster));
     while (!(await this.#stopping.wait(PAUSE_MS)));
     this.#ended.set();
   }
@@ -76,20 +88,26 @@ export class Relay {
   async #move(mover: Mover): Promise<void> {
     for (;;) {
       const isLast = this.#stopping.isSet;
-      const pauseMs = await mover.step();
+      const pauseMs = await untraced(() => mover.step());
       if (this.problem) log.info("the outbox is relayed again");
-      this.problem = undefined;
+      this.problem = this.#deniedSinceMs = undefined;
       if (isLast && mover.lostRaces === 0) return;
       if ((await this.#stopping.wait(pauseMs)) && mover.lostRaces > 1) return;
     }
   }
 
-  #report(error: Error & { code?: string }): void {
+  #report(error: Error & { code?: string }, cluster: Cluster): void {
     const cause = error.message || error.code || String(error);
     const isMissing = /wiber_outbox\w*" does not exist|no such table/.test(cause);
     this.problem = cause + (isMissing ? "; call createTable, or run the migration" : "");
     const level = error instanceof OtherCluster || error instanceof TypeError ? "error" : "warn";
     this.#reports.say(error.name, `the outbox is not relayed: ${this.problem}`, level);
+    const [nowMs, isDenied] = [performance.now(), error instanceof Denied && error.code !== "forbidden"];
+    this.#deniedSinceMs = isDenied ? (this.#deniedSinceMs ?? nowMs) : undefined;
+    if (this.#waiting.length > 0 && (cluster.isStranded || nowMs - (this.#deniedSinceMs ?? nowMs) >= DENIED_MS)) {
+      this.#stopping.set();
+      for (const reject of this.#waiting) reject(error);
+    }
   }
 }
 
@@ -155,9 +173,10 @@ class Mover {
       await run(database, firstState(dialectOf(database)));
       [state] = await run(database, claim, clusterId);
     }
-    if (state?.cluster !== clusterId)
+    if (typeof state?.cluster !== "string") throw wrongAdapter("the rows of `update … returning`, too");
+    if (state.cluster !== clusterId)
       throw new OtherCluster(
-        `it belongs to the cluster ${state?.cluster}, and this is ${clusterId}, which may lack relayed jobs. ` +
+        `it belongs to the cluster ${state.cluster}, and this is ${clusterId}, which may lack relayed jobs. ` +
           'Check WIBER_ADDR. For a restored or new cluster, call resume(pool, since) of "wiber/outbox"',
       );
     let position = this.#position;
@@ -200,6 +219,9 @@ class Mover {
     const query = `select ${COLUMNS} from (${sized}) sized where bytes <= ${MAX_BYTES} or place = 1 order by seq`;
     const [rows, ids] = [await run<Row>(this.database, query, ...queues), new Set<string>()];
     for (const [at, row] of rows.entries()) {
+      // In SQLite, an edit by hand can store a text.
+      if (!types.isUint8Array(row.body) && !(typeof row.body === "string" && dialectOf(this.database) === "sqlite"))
+        throw wrongAdapter("binary columns as a Buffer or Uint8Array");
       // A batch cannot have an id twice, and its expectations do not see its own jobs.
       if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isSound(row))) {
         this.#limit = at;

@@ -1,15 +1,11 @@
 //! Checks new jobs for duplicate ids and unique names, and creates their cards. `number` identifies the *register* that
 //! holds a queue's cards, and a *slot* is the position of one card.
-//!
-//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is stored
-//! as a delayed message without a due time. It gets that time when the first job has ended and left its worker. So the
-//! delivery engine knows nothing of unique names. `is_name_taken` has the one exception.
 
 use std::sync::Arc;
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, HEADER_JOB_NAME, MAX_NAME_BYTES, keep_result_ms},
-    job_op::{JobOutcome, Terms, Unique, serial_at},
+    job_op::{JobOutcome, Replaceable, Terms, Unique, serial_at},
     jobs::JobState,
     record::{Delay, MAX_ID_BYTES, Origin, Record},
     rpc::PublishOutcome,
@@ -22,7 +18,7 @@ use crate::{
     command::Command,
     consumers::Key,
     delayed::Due,
-    jobs::{Card, Claim, Signal, Slot, digest},
+    jobs::{Cancellation, Card, Claim, Signal, Slot, digest},
     mutant::{self, Mutant},
 };
 
@@ -59,8 +55,11 @@ impl State {
         if let Some(serial) = rivals.kept {
             return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
         }
-        if let Some((_, card)) = &rivals.replaced
-            && !terms.may_manage
+        if let Some((slot, card)) = &rivals.replaced
+            && !matches!(
+                (terms.may_replace, slot),
+                (Replaceable::All, _) | (Replaceable::Undelayed, Slot::Offset(_))
+            )
             && self.jobs.labels.text(card.user) != terms.user.as_deref()
         {
             return Some(PublishOutcome::Job(JobOutcome::NotOwner));
@@ -107,17 +106,6 @@ impl State {
         Some(PublishOutcome::Job(outcome))
     }
 
-    /// Returns the open jobs that hold the unique name `name`. Asks the queue's group whether each job is still open,
-    /// because the card of a deleted job may not be updated yet.
-    pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
-        let is_open = move |slot: &Slot| {
-            slot.offset()
-                .is_none_or(|offset| self.open_job(number, offset, self.clock_ms).is_some())
-        };
-        let slots = self.jobs.cards.claiming(name).filter(is_open);
-        slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
-    }
-
     fn rivals(&self, number: u64, unique: &Unique, author: Option<Author<'_>>) -> Rivals {
         let author = author.filter(|job| *job.queue == *self.jobs.register(number).queue);
         let own = author.map(|job| Slot::Offset(job.offset));
@@ -153,64 +141,6 @@ impl State {
             kept: None,
             replaced,
             holds: !all.is_empty() && !mutant::is_broken(Mutant::SuccessorNotHeld),
-        }
-    }
-
-    /// Returns whether a redrive skips the dead job at `offset`, because another job now holds its unique name.
-    pub fn skips_redrive(&self, queue: &str, offset: u64) -> bool {
-        self.jobs
-            .number_of(queue)
-            .is_some_and(|number| self.is_name_taken(number, Slot::Offset(offset)))
-    }
-
-    /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
-    ///
-    /// A job that waits for the key which the dead job has parked does not count. The two jobs would otherwise wait for
-    /// each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
-    pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
-        let Some(name) = self.name_of_dead(number, slot) else {
-            return false;
-        };
-        let shares = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::ParkedJobLosesName);
-        let group = self.consumers.get(&self.key_of(number)).filter(|_| shares);
-        let parked = group.and_then(|group| group.locked_by(slot.number()));
-        self.claimants(number, name).any(|(other, card)| {
-            let key = || self.key_of_job(self.jobs.register(number), other.offset()?, || card.letter);
-            parked.is_none() || !(card.is_held() || key() == parked)
-        })
-    }
-
-    pub(super) fn name_of_dead(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
-        let card = self.jobs.cards.get(number, slot)?;
-        card.claim
-            .filter(|_| card.state() == Some(JobState::Dead))
-            .map(|claim| claim.name)
-    }
-
-    /// Releases the held successor for the unique name `name`, if no other job holds that name any more.
-    pub(super) fn pass_name_on(&mut self, number: u64, name: (u64, u64)) {
-        let claimants: Vec<_> = self.claimants(number, name).collect();
-        if let [(slot, card)] = &claimants[..]
-            && card.is_held()
-            && !mutant::is_broken(Mutant::SuccessorNeverDue)
-        {
-            self.stop_holding(number, *slot);
-        }
-    }
-
-    pub(super) fn stop_holding(&mut self, number: u64, slot: Slot) {
-        let mut due = None;
-        let card = self.jobs.cards.edit(number, slot, |card| {
-            due = card.claim.as_mut().and_then(|claim| claim.held.take());
-        });
-        let queue = &self.jobs.register(number).queue;
-        if let Some((card, due)) = card.zip(due)
-            && self
-                .delayed
-                .get(queue, &card.id)
-                .is_some_and(|waiting| waiting.due == Due::NEVER)
-        {
-            self.delayed.set_due(queue, &card.id, due);
         }
     }
 
@@ -271,7 +201,7 @@ impl State {
             self.cancel_job(origin, number, old);
             self.jobs.cards.edit(number, old, |card| {
                 if let Some(end) = &mut card.end {
-                    end.successor = Some(record.id.clone());
+                    end.cancellation = Cancellation::ReplacedBy(record.id.clone());
                 }
             });
         }
@@ -409,7 +339,7 @@ impl State {
     }
 
     /// Returns the user who has enqueued the delayed job `id`.
-    pub fn user_of_delayed(&self, queue: &str, id: &str) -> Option<&str> {
+    pub(in crate::apply) fn user_of_delayed(&self, queue: &str, id: &str) -> Option<&str> {
         let number = self.jobs.number_of(queue)?;
         let card = self.jobs.cards.get(number, self.delayed_slot(number, id)?)?;
         self.jobs.labels.text(card.user)

@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
-    job::{JobStatus, Steering},
-    job_op::JobOutcome,
+    job::{FLOWS_FORMAT, JobStatus, Steering},
+    job_op::{HEADER_KILL, JobOutcome},
     jobs::JobState,
     record::{Origin, Record},
     rpc::PublishOutcome,
@@ -18,17 +18,19 @@ use crate::{
     State,
     consumers::{Consumer, Key},
     delayed::Due,
-    jobs::Slot,
+    jobs::{Cancellation, Slot},
+    mutant::{self, Mutant},
 };
 
 impl State {
     pub(in crate::apply) fn steer_jobs(
         &mut self,
         origin: Origin,
-        queue: &Arc<str>,
+        record: &Record,
         steering: Steering,
         serials: &[u64],
     ) -> PublishOutcome {
+        let queue = &record.topic;
         let Some(number) = self.jobs.number_of(queue) else {
             return PublishOutcome::NoSuchGroup;
         };
@@ -74,11 +76,30 @@ impl State {
                 break;
             }
         }
+        if self.format.at_least(FLOWS_FORMAT) && record.headers.iter().any(|(name, _)| name == HEADER_KILL) {
+            self.request_kills(number, serials);
+        }
         PublishOutcome::Job(JobOutcome::Steered {
             count,
             skipped,
             is_full,
         })
+    }
+
+    /// Marks the cancelled jobs among `serials`, even if an earlier request has cancelled them. Their workers read the mark.
+    fn request_kills(&mut self, number: u64, serials: &[u64]) {
+        for serial in serials {
+            let slot = self.jobs.slot_of(number, *serial);
+            self.jobs.cards.edit(number, slot, |card| {
+                if let Some(end) = &mut card.end
+                    && end.state == JobState::Cancelled
+                    && end.cancellation == Cancellation::Plain
+                    && !mutant::is_broken(Mutant::KillForgotten)
+                {
+                    end.cancellation = Cancellation::Kill;
+                }
+            });
+        }
     }
 
     /// Applies `action`, which concerns one job, to the queue's group. Returns whether the job has changed. Returns

@@ -13,7 +13,7 @@ use super::JobView;
 use crate::{
     State,
     consumers::Key,
-    jobs::{Card, Register, Slot},
+    jobs::{Card, Register, Slot, digest},
     topic::Topic,
 };
 
@@ -81,7 +81,7 @@ impl State {
         self.visit_jobs(number, filter, range, matching)
     }
 
-    /// Calls `matching` for each job of one search step. Only the state and time conditions of `filter` are used to
+    /// Calls `matching` for each job of one search step. Only the state, time and unique name in `filter` are used to
     /// skip jobs.
     fn visit_jobs<T>(
         &self,
@@ -119,6 +119,9 @@ impl State {
             }
         }
         position[2] = end;
+        if let Some(name) = filter.held_name() {
+            return self.search_holders(number, name, (position, most), matching);
+        }
         if let Some(state) = filter
             .state
             .filter(|state| (JobStatus::Waiting..=JobStatus::Dead).contains(state))
@@ -161,6 +164,30 @@ impl State {
             }
         }
         (found, Some(position))
+    }
+
+    /// Visits the few jobs that hold a unique name. A successor is delayed, so it comes first.
+    fn search_holders<T>(
+        &self,
+        number: u64,
+        name: &str,
+        (mut position, most): (SearchPosition, usize),
+        mut matching: impl FnMut(Slot, Option<Card>) -> Option<T>,
+    ) -> SearchStep<T> {
+        let (cards, mut found) = (&self.jobs.cards, Vec::new());
+        let mut slots: Vec<_> = cards.claiming(digest(number, name)).collect();
+        slots.sort_unstable();
+        for slot in slots.into_iter().rev() {
+            let list = usize::from(slot.offset().is_none());
+            if found.len() >= most {
+                return (found, Some(position));
+            }
+            if slot.number() < position[list] {
+                position[list] = slot.number();
+                found.extend(matching(slot, cards.get(number, slot)).map(|view| (view, position)));
+            }
+        }
+        (found, None)
     }
 
     /// Does one step of a search for open or dead jobs. Uses indexes to skip the done jobs, which can number millions.

@@ -250,7 +250,13 @@ impl Program {
             say!(self.world(), self.name, "verb {verb} for {id}");
             match verb {
                 0..25 => _ = self.accept(job.retry().await),
-                25..45 => _ = self.accept(job.cancel().await),
+                25..35 => _ = self.accept(job.cancel().await),
+                35..45 => match job.kill().await {
+                    Err(WorkError::Refused(wiber_client::WorkRefusal::NeedsUpgrade, _)) => {
+                        _ = self.accept(job.cancel().await);
+                    }
+                    answered => _ = self.accept(answered),
+                },
                 45..55 => self.watch(job, Asked::End),
                 55 => {
                     _ = self

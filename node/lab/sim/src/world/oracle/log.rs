@@ -361,6 +361,7 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::LocksNotInCheckpoint,
         Mutant::SuccessorNotHeld,
         Mutant::SuccessorNeverDue,
+        Mutant::KillForgotten,
         Mutant::StepNotFenced,
         Mutant::DeletedChildNotCounted,
         Mutant::StepsOutliveJob,

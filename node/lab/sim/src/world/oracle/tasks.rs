@@ -14,7 +14,7 @@ use wiber_protocol::{
     config::Retention,
     group_op::{GroupAction, GroupOp},
     job::{JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
-    job_op::{JobOp, JobOutcome, Unique, serial_at},
+    job_op::{HEADER_KILL, JobOp, JobOutcome, Unique, serial_at},
     jobs::{JobState, QUEUE_GROUP},
     record::Record,
     rpc::PublishOutcome,
@@ -198,6 +198,14 @@ impl Tasks {
                     index,
                     (*steering == Steering::Cancel).then_some(JobStatus::Cancelled),
                 );
+                let view = state
+                    .job_at(TASKS, serials[0], 0)
+                    .filter(|view| view.record.id == job.id);
+                if record.headers.iter().any(|(name, _)| name == HEADER_KILL)
+                    && view.is_some_and(|view| !view.record.kill_requested)
+                {
+                    world.fail(format!("the record is wrong about the request to kill {job:?}"));
+                }
             }
             PublishOutcome::Work(WorkOutcome::Done(_))
                 if let Some((receipt, verdict)) = extras.work_op.as_ref().and_then(|op| op.answer())

@@ -11,14 +11,14 @@ use super::{
         },
     },
     LineError, Options,
-    job_writes::{check_name, push_text},
+    job_writes::{BAD_UNIQUE, check_name, push_text},
     jobs::{BAD_FIND, push_given},
     steps::StepRequest,
 };
 use crate::{
     job::{
-        ChildPage, Enqueued, Figures, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES,
-        Steered, Steering, StepPage, Stepped, WorkerInfo, WorkerList, WorkerTerms,
+        ChildPage, Enqueued, Figures, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_NAME_BYTES,
+        MAX_WORKER_SCHEDULES, Steered, Steering, StepPage, Stepped, WorkerInfo, WorkerList, WorkerTerms,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
     line::{RecordDetails, push_fmt},
@@ -30,11 +30,12 @@ const USAGE_WORKER: LineError = LineError::Usage(
 );
 const USAGE_WORKERS: LineError = LineError::Usage("WORKERS [--queue <queue>] [--name <worker>]");
 const USAGE_FIGURES: LineError = LineError::Usage("FIGURES [--queue <queue>] [--after <queue>]");
-const USAGE_JOB: LineError = LineError::Usage("JOB <queue> <id> [--serial <n>] [--retry | --cancel]");
+const USAGE_JOB: LineError =
+    LineError::Usage("JOB <queue> <id> [--serial <n>] [--retry | --cancel [--kill]]");
 const USAGE_OUTLINE: LineError =
     LineError::Usage("OUTLINE <queue> [--id <id>] [--serial <n>], with at least one option");
 const USAGE_SEARCH: LineError = LineError::Usage(
-    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--find <text>] [--since-ms <ms>] [--until-ms <ms>] [--next <next>] [--visits <n>] [--limit <n> | --retry | --cancel]",
+    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--unique <name>] [--find <text>] [--since-ms <ms>] [--until-ms <ms>] [--next <next>] [--visits <n>] [--limit <n> | --retry | --cancel]",
 );
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
@@ -108,6 +109,11 @@ pub enum JobRequest {
         queue: String,
         request: StepRequest,
     },
+    /// Cancels a job, and asks its worker to kill the handler's process. It needs log format 6.
+    Kill {
+        queue: String,
+        job: JobRef,
+    },
 }
 
 impl Options<'_> {
@@ -123,6 +129,7 @@ impl JobFilter {
             state: options.read("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
             name: options.read("--name", decoded)?,
             key: options.read("--key", decoded)?,
+            unique: options.read("--unique", decoded)?,
             find: options.read("--find", decoded)?,
             since_ms: options.millis("--since-ms")?,
             until_ms: options.millis("--until-ms")?,
@@ -144,10 +151,21 @@ impl JobFilter {
             .ok_or(BAD_NEXT)
     }
 
+    /// Returns the unique name, if the filter selects only jobs that still hold it. An index finds those without a scan.
+    #[doc(hidden)]
+    pub fn held_name(&self) -> Option<&str> {
+        self.unique
+            .as_deref()
+            .filter(|_| !self.state.is_some_and(JobStatus::has_ended))
+    }
+
     /// Checks the lengths, and the form of `next`.
     pub fn check(&self) -> Result<(), LineError> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
         self.key.as_deref().map_or(Ok(()), check_key)?;
+        if let Some(name) = &self.unique {
+            check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?;
+        }
         check(
             self.find
                 .as_ref()
@@ -162,6 +180,7 @@ impl JobFilter {
         push_given(out, "state", self.state.map(JobStatus::word));
         push_text(out, "name", self.name.as_deref());
         push_text(out, "key", self.key.as_deref());
+        push_text(out, "unique", self.unique.as_deref());
         push_text(out, "find", self.find.as_deref());
         push_given(out, "since-ms", self.since_ms);
         push_given(out, "until-ms", self.until_ms);
@@ -190,6 +209,7 @@ impl JobRequest {
             }),
             "JOB" => Self::of_job(rest, USAGE_JOB, |queue, job, options| {
                 Ok(match options.steering() {
+                    Some(Steering::Cancel) if options.take("--kill").is_some() => Self::Kill { queue, job },
                     Some(steering) => Self::Steer { queue, job, steering },
                     None => Self::Get { queue, job },
                 })
@@ -332,6 +352,7 @@ impl JobRequest {
             Self::Get { queue, job }
             | Self::Outline { queue, job }
             | Self::Steer { queue, job, .. }
+            | Self::Kill { queue, job }
             | Self::Wait { queue, job, .. } => check_topic(queue).and(check_id(&job.id)),
             Self::Search { queue, filter, limit } => {
                 check((1..=MAX_LISTED_JOBS).contains(limit), BAD_LIMIT)?;
@@ -359,7 +380,7 @@ impl JobRequest {
                     push_encoded_option(out, "schedule", schedule);
                 }
             }
-            Self::Get { queue, job } | Self::Steer { queue, job, .. } => {
+            Self::Get { queue, job } | Self::Steer { queue, job, .. } | Self::Kill { queue, job } => {
                 push_words(out, &["JOB", queue, &job.id]);
                 push_given(out, "serial", job.serial);
             }
@@ -403,20 +424,14 @@ impl JobRequest {
             Self::Steps { queue, request } => request.write(queue, out),
             Self::Unwait { tag } => push_fmt(out, format_args!("UNWAIT {tag}")),
         }
-        if let Self::Steer { steering, .. } | Self::SteerAll { steering, .. } = self {
-            push_words(
-                out,
-                &[
-                    "",
-                    if *steering == Steering::Retry {
-                        "--retry"
-                    } else {
-                        "--cancel"
-                    },
-                ],
-            );
-        }
-        out.push(b'\n');
+        out.extend_from_slice(match self {
+            Self::Steer { steering, .. } | Self::SteerAll { steering, .. } => match steering {
+                Steering::Retry => b" --retry\n",
+                Steering::Cancel => b" --cancel\n",
+            },
+            Self::Kill { .. } => b" --cancel --kill\n",
+            _ => b"\n",
+        });
         Ok(())
     }
 }

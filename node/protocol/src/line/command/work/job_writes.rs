@@ -30,7 +30,7 @@ const USAGE_FAIL: LineError = LineError::Usage(
 const BAD_NAME: LineError = LineError::Usage(
     "a name, a version, a kind and a content type have 1 to 256 bytes and no control characters",
 );
-const BAD_UNIQUE: LineError = LineError::Usage("a unique name has 1 to 256 bytes");
+pub(super) const BAD_UNIQUE: LineError = LineError::Usage("a unique name has 1 to 256 bytes");
 const BAD_PRIORITY: LineError = LineError::Usage("a priority is a whole number from -2 to 2");
 const BAD_ON_DUPLICATE: LineError = LineError::Usage("on_duplicate is keep or replace");
 const NEEDS_UNIQUE: LineError = LineError::Usage("on_duplicate needs a unique name");
@@ -50,6 +50,10 @@ pub enum JobWrite<'a> {
     Fail(FailCommand),
     /// Its values are not checked yet after parsing, so that a wrong one need not end the connection.
     Step(StepCommand),
+    /// `FAIL` with the name of the join whose children have caused the error. A retry of the job runs those children again.
+    FailInJoin(FailCommand, String),
+    /// `STEP` with `--stay`, see [`crate::job_op::StepOp::stays`].
+    StayingStep(StepCommand),
 }
 
 /// `DONE` acknowledges a job. Its result follows like the message of a `PUBLISH`.
@@ -73,8 +77,6 @@ pub struct FailCommand {
     pub receipt: String,
     pub error: String,
     pub kind: Option<String>,
-    /// The join whose children have caused the error. A retry of the job runs those children again.
-    pub join: Option<String>,
     /// Replaces the queue's backoff.
     pub delay_ms: Option<u64>,
     /// Whether the job is dead without further attempts.
@@ -213,7 +215,14 @@ impl<'a> JobWrite<'a> {
             }),
             ("STEP", rest) => with_body(rest, USAGE_STEP, |queue, bytes, rest| {
                 check(is_text, USAGE_STEP)
-                    .and_then(|()| StepCommand::parse(queue, bytes, rest).map(Self::Step))
+                    .and_then(|()| StepCommand::parse(queue, bytes, rest))
+                    .map(|(step, stays)| {
+                        if stays {
+                            Self::StayingStep(step)
+                        } else {
+                            Self::Step(step)
+                        }
+                    })
             }),
             ("FAIL", rest) if is_text => Self::fail(rest).map_err(|error| PublishError {
                 error,
@@ -268,11 +277,26 @@ impl<'a> JobWrite<'a> {
             receipt: options.receipt()?,
             error: options.read("--error", lossy)?.ok_or(USAGE_FAIL)?,
             kind: options.read("--kind", decoded)?,
-            join: options.read("--join", decoded)?,
             delay_ms: options.millis("--delay")?,
             rejects: options.take("--reject").is_some(),
         };
-        Self::Fail(command).complete(&options)
+        Self::failure(command, options.read("--join", decoded)?).complete(&options)
+    }
+
+    /// Returns a `FAIL` with or without a join.
+    pub fn failure(command: FailCommand, join: Option<String>) -> Self {
+        match join {
+            Some(join) => Self::FailInJoin(command, join),
+            None => Self::Fail(command),
+        }
+    }
+
+    /// Returns the join that a `FAIL` blames.
+    pub fn failed_join(&self) -> Option<&str> {
+        match self {
+            Self::FailInJoin(_, join) => Some(join),
+            _ => None,
+        }
     }
 
     fn complete(self, options: &Options<'_>) -> Result<Self, LineError> {
@@ -288,7 +312,7 @@ impl<'a> JobWrite<'a> {
                     .check()
                     .and(check(!expects || options.unique.is_none(), UNIQUE_EXPECTATION))
             }
-            Self::Step(step) => step.check(),
+            Self::Step(step) | Self::StayingStep(step) => step.check(),
             Self::Done(done) => {
                 check_topic(&done.queue)?;
                 check(
@@ -298,12 +322,12 @@ impl<'a> JobWrite<'a> {
                 done.content_type.as_deref().map_or(Ok(()), check_name)?;
                 done.with.map_or(Ok(()), check_batch)
             }
-            Self::Fail(fail) => {
+            Self::Fail(fail) | Self::FailInJoin(fail, _) => {
                 check_topic(&fail.queue)?;
                 check(!fail.receipt.is_empty() && !fail.error.is_empty(), USAGE_FAIL)?;
                 check(!fail.rejects || fail.delay_ms.is_none(), USAGE_FAIL)?;
                 check(fail.delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY)?;
-                fail.join.as_deref().map_or(Ok(()), check_name)?;
+                self.failed_join().map_or(Ok(()), check_name)?;
                 fail.kind.as_deref().map_or(Ok(()), check_name)
             }
         }
@@ -317,7 +341,8 @@ impl<'a> JobWrite<'a> {
                 message.write_as("ENQUEUE", out)?;
                 options.write(out);
             }
-            Self::Step(step) => step.write(out),
+            Self::Step(step) => step.write(false, out),
+            Self::StayingStep(step) => step.write(true, out),
             Self::Done(done) => {
                 push_words(out, &["DONE", &done.queue, &done.result_bytes.to_string()]);
                 push_encoded_option(out, "receipt", &done.receipt);
@@ -325,12 +350,12 @@ impl<'a> JobWrite<'a> {
                 push_text(out, "missing", done.missing.as_deref().map(kept_error).as_deref());
                 push_given(out, "with", done.with);
             }
-            Self::Fail(fail) => {
+            Self::Fail(fail) | Self::FailInJoin(fail, _) => {
                 push_words(out, &["FAIL", &fail.queue]);
                 push_encoded_option(out, "receipt", &fail.receipt);
                 push_encoded_option(out, "error", &kept_error(&fail.error));
                 push_text(out, "kind", fail.kind.as_deref());
-                push_text(out, "join", fail.join.as_deref());
+                push_text(out, "join", self.failed_join());
                 push_given(out, "delay", fail.delay_ms);
                 if fail.rejects {
                     push_words(out, &["", "--reject"]);

@@ -1,0 +1,38 @@
+/** Programs for version 0.2.0 work as they did, or are warned. `test_older_programs.py` has the same for Python. */
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { Client, type JobOptions, type Message, Queue, use } from "wiber";
+import { temporaryCluster } from "wiber/testing";
+import { logged } from "./support.mjs";
+
+const cluster = await temporaryCluster();
+after(() => cluster.stop());
+
+test("enqueue calls overridden methods, and the middleware surrounds the commit once", async (t) => {
+  const calls: unknown[] = [];
+  class Watching extends Client {
+    override batch(messages: Message[]) {
+      calls.push("batch");
+      return super.batch(messages);
+    }
+  }
+  class Tenants extends Queue {
+    override message(data: unknown, options?: JobOptions) {
+      return super.message(data, { ...options, headers: { tenant: "acme" } });
+    }
+  }
+  t.after(use({ enqueue: (job, next) => next().then(() => calls.push(job.headers.tenant)) }));
+  const queue = new Tenants("tenants", { client: new Watching() });
+  for (const _ of "12") calls.push((await queue.enqueue(1, { id: "a" })).duplicate);
+  assert.deepEqual(calls, ["batch", "acme", false, "batch", "acme", true]);
+});
+
+test("what has changed warns", async () => {
+  const [lines, queue] = [logged(), new Queue("own")];
+  await queue.schedule("nightly", { everyMs: 3_600_000 });
+  await new Queue("other").unschedule("nightly");
+  await queue.client.read("results.own");
+  assert.match(lines.join(), /that of own stays.*lacks the results/);
+  assert.equal((await queue.schedules()).length, 1);
+});

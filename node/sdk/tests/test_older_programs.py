@@ -1,0 +1,73 @@
+"""Programs for version 0.2.0 work as they did, or are warned. `older-programs.test.mts` has the same for TypeScript."""
+
+import dataclasses
+import sys
+
+import pytest
+import wiber
+from conftest import Start
+from nodes import Nodes, wait_for
+from wiber.notices import warn_once
+
+OVERRIDING = """
+import contextlib, os, signal, wiber
+from wiber.worker import run
+
+class Client(wiber.Client):
+    async def abatch(self, messages):
+        print("batch")
+        return await super().abatch(messages)
+
+class Queue(wiber.Queue):
+    def message(self, data=None, **options):
+        return super().message(data, headers={"tenant": "acme"}, **options)
+
+class Worker(wiber.Worker):
+    def start(self):
+        print("start")
+        super().start()
+
+    async def astop(self):
+        await super().astop()
+        print("stop")
+
+class Around(wiber.Middleware):
+    @contextlib.contextmanager
+    def enqueue(self, job):
+        yield
+        print("middleware", job.headers["tenant"])
+
+def handle(job):
+    print("job", job.headers["tenant"])
+    os.kill(os.getpid(), signal.SIGTERM)
+
+wiber.use(Around())
+queue = Queue(os.environ["QUEUE"], client=Client())
+print([queue.enqueue(1, id="a").duplicate for _ in "12"])
+run(worker := Worker(queue, handle))
+worker.stop()
+"""
+
+
+@pytest.mark.usefixtures("new_queue")
+def test_enqueue_run_and_stop_call_overridden_methods(start: Start) -> None:
+    program = start(sys.executable, "-c", OVERRIDING)
+    assert program.await_end() == 0
+    assert program.said("") == ["batch", "middleware acme"] * 2 + ["[False, True]", "start", "job acme", "stop", "stop"]
+
+
+def test_what_has_changed_warns(new_queue: str, shared_node: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    warn_once.cache_clear()
+    client, queue = wiber.default_client(), wiber.Queue(new_queue)
+    queue.unschedule(new_queue)
+    queue.schedule(new_queue, every=3600)
+    client.get(f"results.{new_queue}", "id")
+    published = client.publish(f"{new_queue}.log")
+    assert not published.duplicate and not caplog.text
+
+    wiber.Queue(f"{new_queue}.other").unschedule(new_queue)
+    assert f"that of {new_queue} stays" in caplog.text and queue.schedules()
+    assert len(dataclasses.astuple(published)) == 3 and "Published" in caplog.text
+    client.read(f"results.{new_queue}")
+    assert "lacks the results" in caplog.text
+    wait_for("the node's warning", lambda: "lacks the results" in (shared_node.folder / "n0.log").read_text())

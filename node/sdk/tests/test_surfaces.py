@@ -1,0 +1,101 @@
+"""Compares the public surfaces of the three libraries with those of the last release, from the clone's history."""
+
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import griffe
+import pytest
+import surface_rust
+import surface_typescript
+from nodes import ROOT, SDK
+
+RELEASE = re.findall(r'^releases=".*?(\w+)"', (ROOT / "config/dev/trials.sh").read_text(), re.MULTILINE)[0]
+#: The differences that a release may have, as the starts of their lines.
+ALLOWED = (
+    # These modules have the nodes' log entries and frames, which docs/upgrade.md declares unstable.
+    *(f"wiber_client::protocol::{module}::" for module in ("job_op", "record", "rpc", "upkeep", "work_op")),
+    # This type mirrors `/status`, which gains keys in each release.
+    "wiber_client::protocol::status::NodeStatus is exhaustive",
+    # The base is the same class, but is imported at run time from Django or from the backport.
+    "wiber.django.backend.Backend: Base class",
+)
+_PYTHON_ENTRIES = "", "outbox", "django", "testing", "fixtures"
+
+
+def python_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
+    """A public object must also stay in the module that defines it, because programs and pickles name that module."""
+    old, new = (griffe.load("wiber", search_paths=[root / "node/sdk/python"]) for root in (old_root, new_root))
+    entries = [old[name] if name else old for name in _PYTHON_ENTRIES if not name or name in old.members]
+    public: list[Any] = [of for entry in entries for of in entry.members.values() if of.is_public and not of.is_module]
+    public += [base for of in public if of.is_class for base in of.mro()]
+    paths = tuple(f"{path}." for of in public for path in (of.path, of.canonical_path))
+    for found in griffe.find_breaking_changes(old, new):
+        is_public = any(f"{found.obj.path}.".startswith(of) or of.startswith(f"{found.obj.path}.") for of in paths)
+        if is_public and found.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE:
+            yield f"{found.obj.path}: {found.kind.value}"
+    for before in (of for of in public if "dataclass" in of.labels):
+        now = new[before.parent.path.removeprefix("wiber.")] if before.parent is not old else new
+        if before.name in now.members and len(now[before.name].parameters) != len(before.parameters):
+            yield f"{before.path}: asdict and astuple return other fields"
+
+
+def typescript_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
+    old, new = (surface_typescript.facts(root / "node/sdk/typescript") for root in (old_root, new_root))
+    yield from old - new
+
+
+def rust_breaks(old_root: Path, new_root: Path) -> Iterator[str]:
+    yield from surface_rust.facts(old_root) - surface_rust.facts(new_root)
+
+
+Breaks = Callable[[Path, Path], Iterator[str]]
+#: Each has a file of the release, a text in it, its replacement, and a word of the finding that must follow.
+_BROKEN: dict[Breaks, list[tuple[str, str, str, str]]] = {
+    python_breaks: [
+        ("sdk/python/wiber/client.py", "bool = False\n", "bool = False\n    more: int = 0\n", "Published"),
+        ("sdk/python/wiber/steering.py", "def apause(", "def ahalt(", "apause"),
+        ("sdk/python/wiber/runner.py", "*workers: Worker, grace", "*workers: Worker, patience", ".run"),
+    ],
+    typescript_breaks: [
+        ("sdk/typescript/dist/queue.d.ts", "cancelKey(key: string | number", "cancelKey(key: string", "cancelKey"),
+        ("sdk/typescript/dist/client.d.ts", "user?: string;", "user?: string; realm: string;", "ClientOptions"),
+        ("sdk/typescript/dist/outbox.d.ts", "resume, ", "", "exports resume"),
+    ],
+    rust_breaks: [
+        ("protocol/src/job.rs", "pub enum Steering {", "pub enum Steering { Kill,", "Steering is exhaustive"),
+        ("protocol/src/job.rs", "pub skipped: u64", "pub skipped: u32", "skipped"),
+        ("client/src/group/job/requests.rs", "pub async fn steer_step", "async fn steer_step", "steer_step"),
+    ],
+}
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if subprocess.run(["git", "cat-file", "-e", RELEASE], cwd=ROOT, check=False).returncode:
+        pytest.skip(f"this clone lacks the release {RELEASE}; run `git fetch --unshallow`")
+    root, folders = tmp_path_factory.mktemp("released"), ["node/sdk", "node/client", "node/protocol", "node/tls"]
+    archive = subprocess.check_output(["git", "archive", RELEASE, *folders], cwd=ROOT)
+    subprocess.run(["tar", "-xf", "-"], input=archive, cwd=root, check=True)
+    (root / "node_modules").symlink_to(SDK / "node_modules")
+    subprocess.run([SDK / "node_modules/.bin/tsc", "--noCheck"], cwd=root / "node/sdk/typescript", check=True)
+    return root
+
+
+@pytest.mark.parametrize("breaks", _BROKEN)
+def test_a_library_keeps_all_that_was_released(breaks: Breaks, released: Path) -> None:
+    found = sorted(line for line in breaks(released, ROOT) if not line.startswith(ALLOWED))
+    assert not found, "\n".join([f"programs for {RELEASE} rely on these:", *found])
+
+
+@pytest.mark.parametrize("breaks", _BROKEN)
+def test_the_comparison_finds_breaks(breaks: Breaks, released: Path, tmp_path: Path) -> None:
+    shutil.copytree(released / "node", tmp_path / "node")
+    for name, old, new, _ in _BROKEN[breaks]:
+        file = tmp_path / "node" / name
+        file.write_text(file.read_text().replace(old, new))
+    found = "\n".join(breaks(released, tmp_path))
+    assert [word for *_, word in _BROKEN[breaks] if word not in found] == [], found
