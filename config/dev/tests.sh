@@ -2,7 +2,7 @@
 # The parts of `./dev test`. All use the build of `./dev run`. The part `a-b` is the function `test_a_b`.
 
 # What `--all` adds to the part `main`.
-further_parts="lints simulation slow-rust slow-browser wasm packages slow-libraries site nats backups machines"
+further_parts="lints simulation slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
 # These parts repeat tests of the others, for somebody who works on one component.
 component_parts="node gateway page libraries"
 # The Rust tests with one of these texts in their names belong to `slow-rust`.
@@ -94,6 +94,10 @@ test_site() {
   need_site_tools
   step site-tests "Lints, types and tests of the site's generator" check_site
   make_site
+}
+
+test_live() {
+  step live "Sockets, streams and users while nodes and gateways are killed" playwright_project live
 }
 
 test_nats() {

@@ -60,7 +60,8 @@ class Shift:
         #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
         self._max_deliveries: int | None = None
         self._limits = Limits()
-        self._must_rejoin = self._has_rested = False
+        self._deaths: asyncio.Task[None] | None = None
+        self._must_rejoin = self._has_rested = self._has_rate = False
         #: The newest lease of each job.
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
@@ -145,7 +146,10 @@ class Shift:
             await asyncio.wait([ended], timeout=_PING_SECONDS)
 
     async def _learn_limit(self) -> None:
-        self._max_deliveries = (await self._settings()).get("max_deliveries") if self.cluster.is_older else None
+        settings = await self._settings() if self.cluster.is_older or (self.pool and self.pool.turns) else {}
+        self._max_deliveries = settings.get("max_deliveries") if self.cluster.is_older else None
+        # Each lane can have a rate of its own.
+        self._has_rate = any(map(settings.get, ("rate", "lane_rate", "lanes")))
 
     async def _follow_deaths(self) -> None:
         while True:
@@ -221,6 +225,9 @@ class Shift:
                     log.info("the worker of %s has lost its node: %s", self.name, failure)
         finally:
             self.is_joined = False
+            if self._deaths:
+                self._deaths.cancel()
+                self._deaths = None
 
     async def _be_member(self, prepared: str, has_turn: bool) -> None:
         """Joins at one node of the cluster that is `prepared`, and returns when that is lost."""
@@ -264,10 +271,8 @@ class Shift:
                 self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
             limit = worker.concurrency
             if turns and welcome:
-                # Each lane can have a rate of its own.
-                has_rate = any(map((await self._settings()).get, ("rate", "lane_rate", "lanes")))
                 limit = turns.limit(limit, len(self.running)) if has_turn else limit
-                seat = Seat(self.running, worker.concurrency, limit, has_rate, rest)
+                seat = Seat(self.running, worker.concurrency, limit, self._has_rate, rest)
             work = line("WORK", self.name, GROUP, max_in_flight=limit)
             # The end of this connection counts as a crash, so it stays until `_leave` has ended.
             connection.on_push, connection.closes_when_silent = take, False
@@ -284,18 +289,17 @@ class Shift:
             if turns and seat:
                 turns.enter(seat)
                 ends.append(seat.has_turn)
-            deaths = threads.spawn(self._follow_deaths())
+            self._deaths = self._deaths or threads.spawn(self._follow_deaths())
             try:
                 while not self._must_rejoin:
                     await asyncio.wait(ends, timeout=_PING_SECONDS, return_when=asyncio.FIRST_COMPLETED)
                     contact.has_stalled()
-                    await _unless_silent(connection, b"PING\n")
                     if seat and seat.has_turn.done():
                         self._must_rejoin = self._has_rested = True
+                    else:
+                        await _unless_silent(connection, b"PING\n")
             except NodeFailed as failure:
                 log.info("the worker of %s has lost its node: %s", self.name, failure)
-            finally:
-                deaths.cancel()
         finally:
             is_member = False
             if turns and seat:

@@ -8,6 +8,7 @@ queues take turns at the children that become free. Each joins again with a limi
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -16,8 +17,10 @@ from . import threads
 if TYPE_CHECKING:
     from .lease import Lease
 
-#: A job may wait so long for a child, and a turn lasts at least so long. Among short jobs, no queue need rest.
+#: A job may wait so long while no child becomes free.
 _PATIENCE_SECONDS = 0.1
+#: It may wait so long while children do become free, so that short jobs need no rests. A turn lasts as long.
+_TURN_SECONDS = 0.5
 #: A queue that has its turn holds up the next one for at most so long: until it has joined, and then until its jobs come.
 _JOIN_SECONDS, _ARRIVAL_SECONDS = 1, 0.01
 
@@ -47,6 +50,9 @@ class Seat:
     @property
     def room(self) -> int:
         return self._limit - len(self.held)
+
+    def waits_since(self) -> float:
+        return next((came for lease, came, _ in self.held if not lease.has_started), math.inf)
 
     def rest(self) -> None:
         after = self._last_receipt
@@ -92,16 +98,19 @@ class Turns:
     def _review(self) -> None:
         self._timer, now = None, threads.now()
         long_ago, free = now - _PATIENCE_SECONDS, self._free()
-        self._rest(lambda of: any(not lease.has_started and came < long_ago for lease, came, _ in of.held))
+        is_stalled, turn_ago = self._freed < long_ago, now - _TURN_SECONDS
+        self._rest(lambda of: of.waits_since() < (long_ago if is_stalled and not of.has_rate else turn_ago))
         # A job that goes back has used up a start of its queue's rate, so such a queue rests before it gets one.
-        self._rest(lambda of: of.has_rate and of.room > 0 and free <= 0 and self._freed < long_ago)
-        if free <= 0 and any(of.wanted > 0 for of in self._resting):
+        self._rest(lambda of: of.has_rate and of.room > 0 and free <= 0 and is_stalled)
+        is_awaited = any(of.wanted > 0 for of in self._resting)
+        if free <= 0 and is_awaited:
             # Otherwise each answer would bring the next job of the same queue.
-            self._rest(lambda of: bool(of.held) and of.since < long_ago)
+            self._rest(lambda of: bool(of.held) and of.since < turn_ago)
         elif now >= self._next_turn:
             # A child whose job is being answered gets the next job of that membership.
             spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
-            self._rest(lambda of: min(spare, of.wanted) > of.room and (not of.room or spare >= of.wanted))
+            if not is_awaited:
+                self._rest(lambda of: min(spare, of.wanted) > of.room and (not of.room or spare >= of.wanted))
             if free > 0 and (seat := next((of for of in self._resting if of.wanted > 0), None)):
                 self._resting.remove(seat)
                 self._next_turn = now + _JOIN_SECONDS
