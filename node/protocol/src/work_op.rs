@@ -198,6 +198,8 @@ pub enum WorkOutcome {
     TooManyLanes,
     /// The queue cannot get the order by key, because parents may still wait for children that have keys.
     KeyedChildren,
+    /// The queue cannot be moved, because workers have jobs with unique names.
+    UniqueJobsRun,
 }
 
 /// Why a receipt is not current.

@@ -224,12 +224,13 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
     assert.equal(charges, 3);
   });
 
-  for (const [way, attempts] of Object.entries({ library: 1, node: 1, join: 1, retry: 2, mended: 2 })) {
+  for (const [way, attempts] of Object.entries({ library: 1, inner: 1, node: 1, join: 1, retry: 2, mended: 2 })) {
     test(`a wrapped refusal gets no further attempt: ${way}`, async (t) => {
       const [out, options] = [newQueue(), way === "node" ? { key: "k".repeat(300) } : { id: "a b" }];
       const handler = async (job: Job) => {
         if (way === "join") await job.join("parts", Array(2).fill(out.message(1, { id: "same" })));
-        await assert.rejects(job.step("card", () => job.enqueue(out, 1, options)));
+        const charge = async () => job.enqueue(out, 1, options);
+        await assert.rejects(job.step("card", way === "inner" ? () => charge().catch(() => assert.fail()) : charge));
         if (way === "mended") await job.step("card", () => {});
         throw way === "retry" ? new Retry(0) : new Error("unpaid");
       };
@@ -243,21 +244,75 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
     const [out, connection] = [newQueue(), new AsyncResource("shared")];
     const handle = await start(t, async (job) => {
       function* listed() {
-        job.publish("listed");
+        job.enqueue(out, "listed");
         yield* [];
       }
       job.publish("repeated");
       await job.step("bound", () => connection.runInAsyncScope(AsyncResource.bind(() => job.enqueue(out, "bound"))));
-      await job.step("query", () => connection.runInAsyncScope(() => job.publish("unbound")));
+      await job.step("query", () => connection.runInAsyncScope(() => job.enqueue(out, "unbound")));
+      let [begin, end] = [() => {}, () => {}];
+      const [begun, ended] = [
+        new Promise<void>((to) => {
+          begin = to;
+        }),
+        new Promise<void>((to) => {
+          end = to;
+        }),
+      ];
+      await Promise.all([
+        job.step("slow", () => Promise.all([begin(), ended]).then(() => {})),
+        begun.then(() => job.publish("beside")).then(end),
+      ]);
       await job.join("parts", listed());
       await assert.rejects(job.step("card", () => out.enqueue("failed").then(() => assert.fail())));
       throw new Defer(3_600_000);
     });
-    await until(() =>
-      logOf(handle).includes("drops a message to unbound, listed, which was added during query, parts,"),
-    );
+    await until(() => logOf(handle).includes("drops a message to beside, which was added during slow,"));
     assert.match(logOf(handle), /drops the messages to .*card, which will run again after the deferral/s);
-    assert.deepEqual(await textsOf(out), ["bound"]);
+    assert.deepEqual(await textsOf(out), ["bound", "listed", "unbound"]);
+  });
+
+  for (const event of ["cancel", "signal", "join"]) {
+    test(`a sleeper keeps its unique name until its handler has ended: ${event}`, async (t) => {
+      let [isCleaning, isClean] = [false, false];
+      const queue = newQueue({ maxDeliveries: 1 });
+      const handler = async (job: Job) => {
+        if (!job.data) return isClean;
+        try {
+          return event === "join" ? (await job.join("parts", [queue.message(0)])).done : await job.wait("go");
+        } finally {
+          isCleaning = true;
+          await until(() => isClean);
+        }
+      };
+      await start(t, handler, { concurrency: 4 }, queue);
+      const first = await queue.enqueue(1, { unique: "u" });
+      await until(() => isCleaning);
+      const second = await queue.enqueue(0, { unique: "u", onDuplicate: "replace" });
+      await (event === "cancel" ? first.cancel() : first.signal("go", 1));
+      // This job is due after a successor that the cancellation has released.
+      await (await queue.enqueue(0, { delayMs: 200 })).result(PATIENCE_MS);
+      isClean = true;
+      assert.equal(await second.result(PATIENCE_MS), true);
+      if (event !== "cancel") assert.equal(await first.result(PATIENCE_MS), 1);
+    });
+  }
+
+  test("one retry mends two joins", async (t) => {
+    const [parts, queue, deaths] = [newQueue(), newQueue(), [] as unknown[]];
+    const handler = async (job: Job) => {
+      if (!job.data) return null;
+      const joins = await Promise.all(["a", "b"].map((id) => job.join(id, [parts.message(id, { id })])));
+      return Promise.all(joins.map((of) => of.results()));
+    };
+    await start(t, handler, { onDead: (job) => deaths.push(job) }, queue);
+    const parent = await queue.enqueue(1, { unique: "u" });
+    await until(async () => Boolean((await parent.get())?.sleepsIn));
+    for (const id of ["a", "b"]) await parts.job(id).cancel();
+    await assert.rejects(parent.result(PATIENCE_MS));
+    await start(t, (job) => job.data, {}, parts);
+    await parent.retry();
+    assert.deepEqual([await parent.result(PATIENCE_MS), deaths.length], [[["a"], ["b"]], 1]);
   });
 
   test("the parent of a dead child is dead at once, and one retry mends both", async (t) => {

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
 from wiber.connection import Answer, Connection, NodeFailed
+from wiber.contact import Contact
 from wiber.testing import make_job, running
 
 APP = """
@@ -37,6 +39,11 @@ def parent():
     parts = job.join("the parts", [part.message()])
     job.step("later", lambda: None)
     return parts.results()
+
+@queue.task(name="twins")
+def twins():
+    parts = wiber.Queue(f"{queue.name}-parts")
+    return [of.results() for of in [wiber.current_job().join(name, [parts.message(id=name)]) for name in "ab"]]
 """
 PLACES = pytest.mark.parametrize("places", ["--concurrency=1", "--processes=1"])
 
@@ -83,13 +90,19 @@ def test_a_refused_step_waits_or_is_dead(places: str, queue: wiber.Queue, shared
     assert len(worker.said("charged")) == 3
 
 
-@pytest.mark.parametrize("way", ["library", "node", "join", "retry", "mended"])
+@pytest.mark.parametrize("way", ["library", "inner", "node", "join", "retry", "mended"])
 def test_a_wrapped_refusal_gets_no_further_attempt(queue: wiber.Queue, way: str) -> None:
+    def charge(job: wiber.Job) -> None:
+        with contextlib.suppress(*([ValueError] if way == "inner" else [])):
+            job.enqueue(queue, key="k" * 300, priority=0 if way == "node" else 9)
+            return
+        raise OSError
+
     def handle(job: wiber.Job) -> None:
         if way == "join":
             job.join("parts", [queue.message(id="same")] * 2)
         with contextlib.suppress(ValueError, wiber.Refused):
-            job.step("card", lambda: job.enqueue(queue, key="k" * 300, priority=0 if way == "node" else 9))
+            job.step("card", lambda: charge(job))
         if way == "mended":
             job.step("card", lambda: None)
         raise wiber.Retry(0) if way == "retry" else OSError()
@@ -114,12 +127,16 @@ def test_a_step_notices_a_full_disk_at_once(queue: wiber.Queue, monkeypatch: pyt
         queue.enqueue(max_deliveries=1).result(PATIENCE)
 
 
-def test_a_deferral_drops_and_repeats_nothing_silently(queue: wiber.Queue, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_deferral_drops_and_repeats_nothing_silently(
+    queue: wiber.Queue, shared_node: Nodes, caplog: pytest.LogCaptureFixture
+) -> None:
     def listed(job: wiber.Job) -> Iterator[wiber.Message]:
-        job.publish("stray")
-        yield from ()
+        job.publish(f"{queue.name}-listed")
+        yield queue.message("child")
 
     def handle(job: wiber.Job) -> None:
+        if job.data:
+            return
         job.publish("repeated")
         job.join("parts", listed(job))
         with contextlib.suppress(ZeroDivisionError):
@@ -128,8 +145,8 @@ def test_a_deferral_drops_and_repeats_nothing_silently(queue: wiber.Queue, caplo
 
     with wiber.Worker(queue, handle):
         job = queue.enqueue()
-        wait_for("the deferral", lambda: job.state() == "retrying")
-    assert "drops a message to stray, which was added during 'parts'" in caplog.text
+        wait_for("the deferral", lambda: "drops the" in caplog.text and job.state() == "retrying")
+    assert len(shared_node.records(f"{queue.name}-listed")) == 1
     assert f"drops the messages to {queue.name} " in caplog.text
     assert "'card', which will run again after the deferral" in caplog.text
 
@@ -213,3 +230,65 @@ def test_format_5_drops_no_successor_silently(log_format: int, nodes: Nodes, cap
     with wiber.Worker(queue, lambda job: job.step("next", lambda: job.enqueue(queue, unique="ü b"))):
         queue.enqueue(unique="ü b", delay=0.01).result(PATIENCE)
     assert "leaves out a job with its own unique name" in caplog.text
+
+
+@pytest.mark.parametrize("event", ["cancel", "signal", "join"])
+def test_a_sleeper_keeps_its_unique_name_until_its_handler_has_ended(queue: wiber.Queue, event: str) -> None:
+    cleaning, cleaned = threading.Event(), threading.Event()
+
+    def handle(job: wiber.Job) -> object:
+        if not job.data:
+            return cleaned.is_set()
+        try:
+            return job.join("parts", [queue.message(), queue.message()]).done if event == "join" else job.wait("go")
+        finally:
+            cleaning.set()
+            cleaned.wait(PATIENCE)
+
+    with wiber.Worker(queue, handle, concurrency=4):
+        first = queue.enqueue(True, unique="u", max_deliveries=1)
+        assert cleaning.wait(PATIENCE)
+        second = queue.enqueue(unique="u", on_duplicate="replace")
+        if event == "cancel":
+            first.cancel()
+        else:
+            first.signal("go", 2)
+        # This job is due after a successor that the cancellation has released.
+        queue.enqueue(delay=0.2).result(PATIENCE)
+        cleaned.set()
+        assert second.result(PATIENCE) is True
+        assert event == "cancel" or first.result(PATIENCE) == 2
+
+
+@PLACES
+def test_one_retry_mends_two_joins(places: str, queue: wiber.Queue, start: Start) -> None:
+    worker, parts = start(sys.executable, "-m", "wiber", "work", "app", places), wiber.Queue(f"{queue.name}-parts")
+    parent = queue.enqueue({}, name="twins", unique="u")
+    for name in "ab":
+        wait_for("the child", parts.job(name).cancel)
+    wait_for("the parent's death", lambda: parent.state() == "dead")
+    with wiber.Worker(parts, lambda job: job.id):
+        assert parent.retry() and parent.result(PATIENCE) == [["a"], ["b"]]
+    assert len(worker.said(f"the job {parent.id}")) == 1
+
+
+def test_a_queue_is_not_moved_under_a_unique_job(queue: wiber.Queue, shared_node: Nodes) -> None:
+    with wiber.Worker(queue, lambda _: shared_node.ask(f"GROUP {queue.name} workers --seek 9")[0]):
+        assert queue.enqueue(unique="u").result(PATIENCE).startswith("ERR bad_settings jobs with unique names")
+
+
+def test_a_worker_confirms_a_job_after_a_suspend(queue: wiber.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask, verbs, suspends = Connection.ask, [], [0]
+
+    async def note_verb(self: Connection, commands: bytes, count: int = 1) -> Answer:
+        verbs.append(commands.split()[0])
+        return await ask(self, commands, count)
+
+    def take_after_suspend(self: Contact) -> None:
+        suspends.append(3600)
+
+    monkeypatch.setattr(Connection, "ask", note_verb)
+    monkeypatch.setattr(Contact, "confirm", take_after_suspend)
+    monkeypatch.setattr("wiber.contact._date", lambda: time.time() + sum(suspends), raising=False)
+    with wiber.Worker(queue, lambda _: b"EXTEND" in verbs):
+        assert queue.enqueue().result(PATIENCE)

@@ -13,7 +13,8 @@ const FULL: &str = "the group has the maximum number of members";
 const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
 const TOO_MANY_RETRYING: &str =
     "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
-const KEYED_CHILDREN: &str = "the queue has children with keys, which could wait for their own parents under the order key; let those parents end or cancel them, also the dead ones, and give new children no key";
+const KEYED_CHILDREN: &str = "the queue has children that may have keys, and which could wait for their own parents under the order key; let those parents end or cancel them, also the dead ones, and give new children no key";
+const UNIQUE_JOBS_RUN: &str = "jobs with unique names are running, and a move would let other jobs of these names start beside them; pause the queue, and move it when they have ended";
 const NEEDS_LANES: &str = "this setting is about lanes, and the group has none; set lanes to 1, or use the group's rate or max_running";
 const NO_LANE: &str = "no job can be in this lane: a lane has only as many dot-separated parts as the group's setting lanes says";
 const TOO_MANY_LANES: &str =
@@ -153,6 +154,9 @@ pub(super) fn group_change(
         }
         PublishOutcome::Work(WorkOutcome::KeyedChildren) => {
             WorkRefusal::BadSettings.write(KEYED_CHILDREN, out);
+        }
+        PublishOutcome::Work(WorkOutcome::UniqueJobsRun) => {
+            WorkRefusal::BadSettings.write(UNIQUE_JOBS_RUN, out);
         }
         PublishOutcome::Work(WorkOutcome::NeedsLanes) => WorkRefusal::BadSettings.write(NEEDS_LANES, out),
         PublishOutcome::Work(WorkOutcome::NoLane) => WorkRefusal::BadSettings.write(NO_LANE, out),

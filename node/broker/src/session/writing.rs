@@ -242,7 +242,10 @@ impl Writer {
     /// Adds a change of a topic. For a cancellation, see [`Self::cancel`].
     pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
-            TopicAction::Cancel { id } => return Box::pin(self.cancel(change, id, false)).await,
+            TopicAction::Cancel { id } => {
+                let request = self.cancelling(change, id, false).await;
+                return Box::pin(self.cancel(request)).await;
+            }
             TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
             _ => SubjectUse::manage(change.topic, None),
         };

@@ -150,7 +150,8 @@ impl Results {
                     && !mutant::is_broken(Mutant::ResultWaitsForRoom)
                 {
                     let is_awaited = (record.extras().note())
-                        .is_some_and(|(_, receipt)| state.is_awaited_child(queue, receipt.offset, None));
+                        .is_some_and(|(_, receipt)| state.is_awaited_child(queue, receipt.offset, None))
+                        && !mutant::is_broken(Mutant::AwaitedResultGoesFirst);
                     let (stays, budget) = (
                         would_keep_disk_full(state, space, queue, record),
                         space.budget(Purpose::LargeResult),

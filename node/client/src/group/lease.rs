@@ -6,12 +6,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::sleep};
 use wiber_protocol::line::RecordDetails;
 
+use super::pulse::Moment;
 use crate::{Group, WorkError};
 
 /// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.
@@ -103,7 +101,7 @@ impl Lease {
     pub async fn confirm(&self, mut age: Duration) -> Result<(), WorkError> {
         let mut patience = STALL.min(self.terms.borrow().1 * 3 / 4);
         while age > patience {
-            let (receipt, asked) = (self.receipt(), Instant::now());
+            let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
                 // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
                 Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),

@@ -1,6 +1,6 @@
 //! Tells how old a job can be when it arrives. A frozen or blocked process finds jobs in its socket that it lost long ago.
 
-use std::time::Duration;
+use std::time::{self, Duration, SystemTime};
 
 use tokio::time::{Instant, sleep_until};
 
@@ -8,35 +8,80 @@ const TICK: Duration = Duration::from_millis(500);
 /// For this long after a pause, a job that arrives may have waited through it.
 const CATCHING_UP: Duration = Duration::from_millis(1_500);
 
+/// A point in time whose age includes suspends of the machine. Only the wall clock counts those.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    of_runtime: Instant,
+    /// The wall clock is compared with the machine's own monotonic clock, because a simulation controls that of the runtime.
+    of_machine: (time::Instant, SystemTime),
+}
+
+impl Moment {
+    pub(crate) fn now() -> Self {
+        Self {
+            of_runtime: Instant::now(),
+            of_machine: (time::Instant::now(), SystemTime::now()),
+        }
+    }
+
+    pub(crate) fn elapsed(self) -> Duration {
+        Self::now().since(self)
+    }
+
+    fn since(self, earlier: Self) -> Duration {
+        let by_date = self
+            .of_machine
+            .1
+            .duration_since(earlier.of_machine.1)
+            .unwrap_or_default();
+        let suspended = by_date.saturating_sub(self.of_machine.0 - earlier.of_machine.0);
+        // Less than a second is taken for noise between the clocks.
+        self.of_runtime - earlier.of_runtime + Duration::from_secs(suspended.as_secs())
+    }
+}
+
 /// Measures the pauses of a loop that receives jobs.
 #[derive(Clone, Copy)]
 pub(crate) struct Pulse {
-    last_beat: Instant,
+    last_beat: Moment,
     /// The length and the end of the longest recent pause.
     longest: (Duration, Instant),
 }
 
 impl Pulse {
     pub(crate) fn new() -> Self {
-        let now = Instant::now();
+        let now = Moment::now();
         Self {
             last_beat: now,
-            longest: (Duration::ZERO, now),
+            longest: (Duration::ZERO, now.of_runtime),
         }
     }
 
     /// Waits until the next beat is due. Cancel safe.
     pub(crate) async fn due(self) {
-        sleep_until(self.last_beat + TICK).await;
+        sleep_until(self.last_beat.of_runtime + TICK).await;
     }
 
     /// Notes that the loop runs. Returns how long a job that arrives now may have waited.
     pub(crate) fn beat(&mut self) -> Duration {
-        let now = Instant::now();
-        let pause = now - std::mem::replace(&mut self.last_beat, now);
+        let moment = Moment::now();
+        let (now, pause) = (moment.of_runtime, moment.since(self.last_beat));
+        self.last_beat = moment;
         if pause >= self.longest.0 || now - self.longest.1 > CATCHING_UP {
             self.longest = (pause, now);
         }
         self.longest.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspend_of_the_machine_is_a_pause() {
+        let mut pulse = Pulse::new();
+        pulse.last_beat.of_machine.1 -= Duration::from_mins(61);
+        assert!(pulse.beat() > Duration::from_hours(1));
     }
 }

@@ -83,6 +83,7 @@ async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
 }
 
 async fn fill_disks(cluster: &Cluster, clients: &Clients) {
+    cluster.world.oracle().note_filling_disks();
     // Another program takes all the space that cleaning frees.
     let crowd = || {
         for host in cluster.hosts.iter() {

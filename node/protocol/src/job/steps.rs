@@ -141,6 +141,10 @@ pub struct ChildPage {
     pub children: Vec<ChildJob>,
     /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
     pub next: Option<u64>,
+    /// Whether an earlier retry of the parent covers this join. A failure that names the join then runs these children again, and
+    /// does not make the parent dead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retry_due: bool,
 }
 
 /// The job that has a child, and the child's place in its join.
@@ -183,9 +187,11 @@ pub enum Stepped {
     Sleeping,
     /// The progress was not stored, because the previous report is less than a second old.
     TooSoon,
+    /// The job must sleep, but keeps its receipt until its handler has ended. Only a request with `--stay` gets this answer.
+    Leaving,
 }
 
-crate::wire! { crate::codec::Compact: enum Stepped [Stored, Known, Sleeping, TooSoon] }
+crate::wire! { crate::codec::Compact: enum Stepped [Stored, Known, Sleeping, TooSoon, Leaving] }
 
 /// Names the job whose steps or children a request reads.
 #[derive(Clone, Debug, PartialEq, Eq)]

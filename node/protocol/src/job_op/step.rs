@@ -5,7 +5,14 @@
 
 use std::sync::Arc;
 
-use crate::{codec::Compact, job::JobProgress, wire, work_op::Receipt};
+use bytes::BytesMut;
+
+use crate::{
+    codec::{Compact, DecodeError, Reader, Variants, Wire},
+    job::JobProgress,
+    put, wire,
+    work_op::Receipt,
+};
 
 const MILLION: f64 = 1e6;
 
@@ -20,6 +27,8 @@ pub struct StepOp {
     pub progress: Option<Reported>,
     /// The fingerprints of the first children of a piece. They stand in for children that the join has already.
     pub known: Vec<u32>,
+    /// Whether a job that holds a unique name or a key stays with its worker instead of going to sleep. It needs log format 6.
+    pub stays: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,8 +170,33 @@ pub fn split_message_number(line: &str) -> (&str, Option<usize>) {
 /// The error of a job that has died of [`StepRefusal::OtherChildren`].
 pub const OTHER_CHILDREN: &str = "a join has listed other children than in an earlier run, so the job is dead: each run must list the same children in the same order, for example from the value of a step";
 
+/// The flag for [`StepOp::stays`] in the tag of the action.
+const STAYS: u8 = 128;
+
+impl Wire for StepOp {
+    fn put(&self, out: &mut BytesMut) {
+        let tag = self.action.tag() + STAYS * u8::from(self.stays);
+        put!(out, self.queue, self.receipt, self.name, tag);
+        self.action.put_fields(out);
+        put!(out, self.progress, self.known);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        let (queue, receipt, name) = (reader.get(what)?, reader.get(what)?, reader.get(what)?);
+        let tag = reader.u8(what)?;
+        Ok(Self {
+            queue,
+            receipt,
+            name,
+            action: StepAction::read_fields(tag % STAYS, reader)?,
+            progress: reader.get(what)?,
+            known: reader.get(what)?,
+            stays: tag >= STAYS,
+        })
+    }
+}
+
 wire! { Compact:
-    struct StepOp { queue, receipt, name, action, progress, known }
     enum StepAction { 0 => Value { ran_ms }, 1 => Wait { timeout_ms }, 2 => Join(piece), 3 => Progress { is_last } }
     struct Piece { from, has_more, is_detached }
     struct Reported { millionths, text }

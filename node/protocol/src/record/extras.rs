@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
-    job::{JOBS_FORMAT, WorkerInfo},
+    job::WorkerInfo,
     job_op::{JobOp, Terms},
     restore::{RESTORE_FORMAT, Restored},
     revocation::{REVOCATIONS_FORMAT, Revocation},
@@ -218,7 +218,7 @@ impl Extras {
             .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
             .max(self.schedule_op.as_deref().map_or(0, ScheduleOp::log_format))
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
-            .max(self.job_op.as_ref().map_or(0, |_| JOBS_FORMAT))
+            .max(self.job_op.as_deref().map_or(0, JobOp::log_format))
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
     }
 

@@ -132,6 +132,7 @@ impl Wire for WorkOutcome {
             Self::NoLane => (11, 0),
             Self::TooManyLanes => (12, 0),
             Self::KeyedChildren => (13, 0),
+            Self::UniqueJobsRun => (14, 0),
         };
         out.put_u8(tag);
         put_varint(out, number);
@@ -154,6 +155,7 @@ impl Wire for WorkOutcome {
             (11, _) => Self::NoLane,
             (12, _) => Self::TooManyLanes,
             (13, _) => Self::KeyedChildren,
+            (14, _) => Self::UniqueJobsRun,
             (5, _) => Self::HoldNeedsOrder,
             (6, _) => Self::TooManyMembers,
             (7, _) => Self::TooManyMarks,
@@ -258,6 +260,7 @@ mod tests {
             WorkOutcome::TooManyCancelled,
             WorkOutcome::TooManyRetrying,
             WorkOutcome::KeyedChildren,
+            WorkOutcome::UniqueJobsRun,
             WorkOutcome::NeedsLanes,
             WorkOutcome::NoLane,
             WorkOutcome::TooManyLanes,

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import functools
+import time
+
 from . import threads
 from .connection import Connection
 from .message import GROUP, line
@@ -10,13 +13,28 @@ from .message import GROUP, line
 _CONFIRMED_SECONDS = 0.004
 #: The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second.
 STALL_SECONDS = 1.5
+#: The wall clock, out of the reach of freezegun.
+_date = (
+    functools.partial(time.clock_gettime, time.CLOCK_REALTIME)
+    if hasattr(time, "clock_gettime")
+    else functools.partial(time.time)
+)
+
+
+def moment() -> tuple[float, float]:
+    return threads.now(), _date()
+
+
+def age_of(earlier: tuple[float, float]) -> float:
+    """Returns the seconds since a `moment`. Only the wall clock goes on while the machine is suspended."""
+    return max(threads.now() - earlier[0], _date() - earlier[1])
 
 
 class Contact:
     def __init__(self, connection: Connection, queue: str) -> None:
         self._connection, self._command = connection, line("TAKEN", queue, GROUP)
         self._confirmed = self._doubts_until = 0.0
-        self._ran = threads.now()
+        self._ran = moment()
 
     def confirm(self) -> None:
         """Call it before a handler can block the interpreter. The refusal of an older node does no harm."""
@@ -29,7 +47,7 @@ class Contact:
     def has_stalled(self) -> bool:
         """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one."""
         now = threads.now()
-        if now - self._ran > STALL_SECONDS:
+        if age_of(self._ran) > STALL_SECONDS:
             self._doubts_until = now + STALL_SECONDS
-        self._ran = now
+        self._ran = moment()
         return now < self._doubts_until

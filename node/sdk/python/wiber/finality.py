@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
-from .errors import InvalidData, WiberError
+from .errors import InvalidData, TooLarge, WiberError
 
 P = ParamSpec("P")
 T = TypeVar("T")
 _INVALID = "_wiber_invalid"
+#: Tells the step whose function runs here of a refusal, because that function can replace the error.
+ON_REFUSAL: ContextVar[Callable[[], None]] = ContextVar("wiber.on_refusal", default=lambda: None)
 
 
 def validating(make: Callable[P, T]) -> Callable[P, T]:
@@ -20,8 +23,9 @@ def validating(make: Callable[P, T]) -> Callable[P, T]:
     def marking(*args: P.args, **kwargs: P.kwargs) -> T:
         try:
             return make(*args, **kwargs)
-        except (TypeError, ValueError, InvalidData) as error:
+        except (TypeError, ValueError, InvalidData, TooLarge) as error:
             vars(error)[_INVALID] = True
+            ON_REFUSAL.get()()
             raise
 
     return marking

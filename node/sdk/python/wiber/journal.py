@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 from . import refusals
 from .cluster import Cluster, log, needs_upgrade, no_older_form
@@ -31,6 +32,9 @@ _MAX_STEPS = 1_000
 _PAUSE_SECONDS = 0.5
 #: A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts.
 _UNCLEAR_TRIES = 5
+_STAY_FORMAT = 6
+#: The clusters whose nodes all know `STEP --stay`.
+_KNOW_STAY: WeakSet[Cluster] = WeakSet()
 
 
 def _progress_options(report: Report | None) -> dict[str, object]:
@@ -44,11 +48,15 @@ class Journal:
         self._steps: dict[Find, dict[str, Any] | None] = {}
         self._reading = asyncio.Lock()
         self._unstored: dict[str, Reject] = {}
+        #: The wait or join in which the job sleeps once its handler has ended.
+        self.postponed: Write | None = None
 
     async def serve(self, request: StepRequest) -> Any:
         if isinstance(request, Find):
             return await self._find(request)
         if isinstance(request, Write):
+            if request.may_sleep:
+                return await self._write_staying(request)
             return await (self._store if request.kind == "step" else self._write)(request)
         if isinstance(request, ReadChildren):
             return await self._read("CHILDREN", request.position, join=escaped(request.join, "a name"))
@@ -113,6 +121,23 @@ class Journal:
                 raise job.stopped
             await asyncio.sleep(_PAUSE_SECONDS)
 
+    async def _write_staying(self, write: Write) -> str:
+        """A job with a unique name or a key must not sleep yet. A cancellation would free them during its `finally`."""
+        if self._cluster not in _KNOW_STAY:
+            if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:
+                return await self._write(write)
+            _KNOW_STAY.add(self._cluster)
+        if (answer := await self._write(write._replace(options={**write.options, "stay": True}))) != "leaving":
+            return answer
+        if isinstance(position := write.options.get("from"), int):
+            write = Write("join", write.name, {"from": position + len(write.messages)})
+        self.postponed = write._replace(progress=None)
+        return "sleeping"
+
+    async def sleep(self) -> None:
+        if self.postponed:
+            await self._write(self.postponed)
+
     async def _write(self, write: Write) -> str:
         lease, (content_type, body) = self._lease, write.value or (None, b"")
         options = {"name" if write.kind == "step" else write.kind: escaped(write.name, "a name"), **write.options}
@@ -132,6 +157,9 @@ class Journal:
         except Refused as error:
             if write.kind == "join" and refusals.is_id_taken(error):
                 error._is_final = refusals.repeats_id(self._job, write.messages)
+            if error.code == "usage":
+                # A restore can have brought back older nodes.
+                _KNOW_STAY.discard(self._cluster)
             if error.code != "other_children":
                 raise
             lease.exit = Reject(str(error))

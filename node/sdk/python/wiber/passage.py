@@ -59,6 +59,8 @@ class Passage:
         self.refused: dict[str, Step] = {}
         #: For a step or a join, the topic of a message that was added to the finish while its code ran.
         self.strays: dict[object, str] = {}
+        #: The joins that an earlier retry covers. Their errors run the children again, and do not make the job dead.
+        self.due_retries: set[str] = set()
         self._names: dict[str, object] = {}
         self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
         self._reported: Report | None = None

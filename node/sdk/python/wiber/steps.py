@@ -16,7 +16,7 @@ from . import step_values, threads
 from .batch import Batch
 from .children import Children
 from .errors import Defer, Seconds
-from .finality import is_refusal, validating
+from .finality import ON_REFUSAL, is_refusal, validating
 from .message import MAX_BATCH, Message, ms
 from .passage import CURRENT, Passage
 from .step_requests import Find, Kind, ReadChildren, Write
@@ -43,11 +43,23 @@ def enclosing(job: Job) -> Step | None:
     return None
 
 
+def listing(job: Job) -> Join | None:
+    """Returns the job's join whose iterable the calling code is a part of."""
+    return join if (join := _JOIN.get(None)) and join._passage is job._passage and join.is_open else None
+
+
 def note_stray(passage: Passage, message: Message) -> None:
     """Notes a message of the finish that may come from the function of a step, or from the iterable of a join."""
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
         passage.strays[name] = message.topic
+
+
+def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
+    """A callback that other jobs share can have added their messages to this step or join."""
+    if topics := ", ".join(sorted({message.topic for message in batch.messages})):
+        text = "%s drops the messages to %s that were added in the context of %s, which has failed"
+        logging.getLogger("wiber").warning(text, job._title, topics, title)
 
 
 class Step:
@@ -60,10 +72,14 @@ class Step:
         self._batch = Batch(self.job._limits, self.title)
         #: Whether its function runs.
         self.is_open = False
-        self._began = 0.0
+        self._began, self._is_refused = 0.0, False
         self._outer = outer if (outer := STEP.get(None)) in passage.running else None
         self._storing: Future[Any] | None = None
 
+    def _note_refusal(self) -> None:
+        self._is_refused = True
+
+    @validating
     def add(self, *messages: Message) -> None:
         if not self.is_open:
             raise RuntimeError(f"{self.title} has ended, so this message is not stored; await its work in the step")
@@ -80,12 +96,6 @@ class Step:
     def is_skipped(self) -> bool:
         """Returns whether later runs skip its function."""
         return self._may_be_stored() or bool(self._outer and self._outer.is_skipped())
-
-    def _warn_of_dropped(self) -> None:
-        """A callback that other jobs share can have added their messages to this step."""
-        if topics := ", ".join(sorted({message.topic for message in self._batch.messages})):
-            text = "%s drops the messages to %s that were added in the context of %s, which has failed"
-            logging.getLogger("wiber").warning(text, self.job._title, topics, self.title)
 
     def run(self) -> Any:
         with self._begun():
@@ -124,10 +134,10 @@ class Step:
                     passage.failure = error
                 # A step that is cancelled during its commit is still stored.
                 if self._began and not self._may_be_stored():
-                    self._warn_of_dropped()
+                    _warn_of_dropped(self.job, self._batch, self.title)
                     if not (is_nested or isinstance(error, Defer)):
                         passage.failed[self._name] = type(error).__name__
-                    if is_refusal(error):
+                    if self._is_refused or is_refusal(error):
                         passage.refused[self._name] = self
                 raise
             finally:
@@ -140,13 +150,14 @@ class Step:
     def _opened(self) -> Iterator[None]:
         self.job.check()
         self.is_open, self._began = True, threads.now()
-        own, current = STEP.set(self), CURRENT.set(self.job)
+        own, current, told = STEP.set(self), CURRENT.set(self.job), ON_REFUSAL.set(self._note_refusal)
         try:
             yield
         finally:
             self.is_open = False
             STEP.reset(own)
             CURRENT.reset(current)
+            ON_REFUSAL.reset(told)
 
     @validating
     def _store(self, value: Any) -> Future[Any]:
@@ -225,6 +236,16 @@ class Join(_Sleeper):
     def __init__(self, passage: Passage, name: str, waits: bool) -> None:
         super().__init__(passage, "join", name)
         self._waits, self._position, self._piece, self._bytes = waits, 0, list[Message](), 0
+        #: Whether its iterable runs.
+        self.is_open = True
+        #: The messages that its iterable adds. A step stores them, because later runs skip the iterable.
+        self.batch = Batch(passage.job._limits, self._title)
+
+    def _close(self) -> Step | None:
+        self.is_open, messages, self.batch.messages = False, self.batch.messages, []
+        if not messages:
+            return None
+        return Step(self._passage, f"{self._name}: messages", lambda: STEP.get().add(*messages), None)
 
     def run(self, children: Iterable[Message]) -> Children:
         with self._begun():
@@ -232,6 +253,8 @@ class Join(_Sleeper):
                 for child in children:
                     if (piece := self._add(child)) and (stored := self._write(piece)):
                         break
+            if step := self._close():
+                step.run()
             for piece in self._last_pieces():
                 stored = stored or self._write(piece)
             return self._children(stored)
@@ -246,6 +269,8 @@ class Join(_Sleeper):
                 async for child in children if isinstance(children, AsyncIterable) else each(children):
                     if (piece := self._add(child)) and (stored := await self._awrite(piece)):
                         break
+            if step := self._close():
+                await step.arun()
             for piece in self._last_pieces():
                 stored = stored or await self._awrite(piece)
             return self._children(stored)
@@ -259,8 +284,10 @@ class Join(_Sleeper):
                 yield
             except Exception as error:
                 self._passage.failure = error
+                _warn_of_dropped(self._passage.job, self.batch, self._title)
                 raise
             finally:
+                self.is_open = False
                 self._passage.release(self._name)
                 _JOIN.reset(own)
 
@@ -290,8 +317,10 @@ class Join(_Sleeper):
         return Write("join", self._name, options, messages=piece)
 
     def _children(self, stored: dict[str, Any]) -> Children:
-        return Children(
-            stored["children"],
-            lambda position: self._passage.ask(ReadChildren(self._name, position)),
-            self._name if self._waits else None,
-        )
+        return Children(stored["children"], self._read, self._name if self._waits else None)
+
+    async def _read(self, position: int) -> Any:
+        page = await self._passage.ask(ReadChildren(self._name, position))
+        if page.get("retry_due"):
+            self._passage.due_retries.add(self._name)
+        return page

@@ -1,6 +1,7 @@
 /** The messages of a finish or a step. They share one commit, so the call that adds too much must fail, and not that commit. */
 
 import { TooLarge } from "./errors.js";
+import { asInvalid } from "./finality.js";
 import { MAX_BATCH, type Message } from "./message.js";
 
 /** The default of `limits.max_message`, and its highest value. */
@@ -15,7 +16,7 @@ export interface Part {
 export function checkSize(what: string, bytes: number, maxBytes: number): void {
   if (bytes <= maxBytes) return;
   const problem = `${what} has ${bytes} bytes, and the limit is ${maxBytes}`;
-  throw new TooLarge(`too_large: ${problem}; store the data elsewhere, and pass on its address`);
+  throw asInvalid(new TooLarge(`too_large: ${problem}; store the data elsewhere, and pass on its address`));
 }
 
 function bytesOf(parts: Part[]): number {
@@ -62,8 +63,8 @@ export class Batch {
     this.#bytes += bytes;
   }
 
-  #overfilled(limit: string): TooLarge {
+  #overfilled(limit: string): unknown {
     const wayOut = "for more jobs, use job.join(name, messages, { wait: false })";
-    return new TooLarge(`too_large: ${this.owner} stores at most ${limit}; ${wayOut}`);
+    return asInvalid(new TooLarge(`too_large: ${this.owner} stores at most ${limit}; ${wayOut}`));
   }
 }

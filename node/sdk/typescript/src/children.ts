@@ -47,7 +47,7 @@ function forParent(child: ChildFields): JobFields {
 export type ReadChildren = (query: {
   from?: number;
   limit?: number;
-}) => Promise<{ counts: ChildCounts; children: ChildFields[]; next: number | null } | null>;
+}) => Promise<{ counts: ChildCounts; children: ChildFields[]; next: number | null; retry_due?: boolean } | null>;
 
 /** The counts of a join's children. `for await` gives each child, in the order of their list. */
 export class Children<Result = unknown> implements ChildCounts {

@@ -9,10 +9,21 @@ const CONFIRMED_MS = 4;
 /** The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second. */
 export const STALL_MS = 1_500;
 
+export type Moment = readonly [monotonicMs: number, dateMs: number];
+
+export function moment(): Moment {
+  return [performance.now(), Date.now()];
+}
+
+/** Only the wall clock goes on while the machine is suspended. */
+export function ageMs([monotonicMs, dateMs]: Moment): number {
+  return Math.max(performance.now() - monotonicMs, Date.now() - dateMs);
+}
+
 export class Contact {
   #confirmedMs = Number.NEGATIVE_INFINITY;
   #doubtsUntilMs = 0;
-  #ranMs = performance.now();
+  #ran = moment();
 
   constructor(
     private readonly connection: Connection,
@@ -30,8 +41,8 @@ export class Contact {
   /** Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one. */
   hasStalled(): boolean {
     const nowMs = performance.now();
-    if (nowMs - this.#ranMs > STALL_MS) this.#doubtsUntilMs = nowMs + STALL_MS;
-    this.#ranMs = nowMs;
+    if (ageMs(this.#ran) > STALL_MS) this.#doubtsUntilMs = nowMs + STALL_MS;
+    this.#ran = moment();
     return nowMs < this.#doubtsUntilMs;
   }
 }

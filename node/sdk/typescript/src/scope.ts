@@ -1,23 +1,26 @@
 /** Tells in which step some code runs, so that the jobs that it enqueues are stored with that step. */
 
-import type { Batch } from "./batch.js";
-import { crypto, hooks } from "./builtins.js";
+import type { Batch, Part } from "./batch.js";
+import { crypto } from "./builtins.js";
 import type { Cluster } from "./cluster.js";
-import { shared } from "./copies.js";
+import { current } from "./current.js";
 import { WiberError } from "./errors.js";
 import { log } from "./log.js";
 import { allReady, type Message } from "./message.js";
 import type { StepStore } from "./steps.js";
 import type { Stored } from "./store.js";
 
-/** It slows the promises of a process only from its first `run` on. */
-const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
-
 /** The function of a step, or the iterable of a join, which has no `batch`. */
 export class Scope {
   state: "running" | "returned" | "stored" | "failed" = "running";
   /** The steps that have ended inside it. If it fails, their names are free again, too. */
   readonly names: string[] = [];
+  /** Whether the library has refused one of its messages. Its code can replace that error. */
+  isRefused = false;
+  /** The messages that the iterable of a join adds. A step stores them, because later runs skip the iterable. */
+  listed: Batch | undefined;
+  /** The messages that callbacks have added to the finish while its code ran. */
+  readonly loose = new Map<Part, Batch>();
   readonly outer: Scope | undefined = runningScope();
 
   constructor(
@@ -40,6 +43,15 @@ export class Scope {
     } catch (error) {
       this.state = "failed";
       throw error;
+    }
+  }
+
+  /** Moves the messages of callbacks from the finish to `batch`, unless another step has taken them. */
+  adopt(batch: Batch): void {
+    for (const [part, finish] of this.loose) {
+      if (!finish.parts.includes(part)) continue;
+      batch.add([part]);
+      finish.remove([part]);
     }
   }
 

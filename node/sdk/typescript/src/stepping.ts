@@ -35,12 +35,17 @@ import { sleep } from "./time.js";
 const PAUSE_MS = 500;
 /** A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts. */
 const UNCLEAR_TRIES = 5;
+const STAY_FORMAT = 6;
+/** The clusters whose nodes all know `STEP --stay`. */
+const knowStay = new WeakSet<Cluster>();
 
 export class Stepping implements StepStore {
   readonly failingMs = 5_000;
   over: Error | undefined;
-  /** Whether the cluster has ended the delivery, so that the worker must not answer it. */
+  /** Whether a wait or a join has ended the run, so that the handler's outcome does not count. */
   isAnswered = false;
+  /** The options of the wait or join in which the job sleeps once its handler has ended. Until then, the delivery goes on. */
+  postponed: string | undefined;
   /** For each step that has run and waits for room, the job's error if the attempt is stopped meanwhile. */
   readonly unstored = new Map<string, Reject>();
   readonly reporter = new Reporter((options) => this.#send(options));
@@ -132,7 +137,7 @@ export class Stepping implements StepStore {
     const options = line([""], { join: required(name, "a name"), from, more: hasMore, noWait: isDetached }).trimEnd();
     const parts = messages.map((message) => ({ message, id: message.id }));
     if (hasMore || isDetached) return (await this.#write(options, parts)) === "known" || !hasMore;
-    await this.#maySleep(name, options, parts);
+    await this.#maySleep(name, options, parts, ` --join ${required(name, "a name")} --from ${from + parts.length}`);
     return true;
   }
 
@@ -150,15 +155,30 @@ export class Stepping implements StepStore {
     throw this.#stop(new JobLost(`the cluster no longer has the ${kind} ${name} of this job`));
   }
 
-  async #maySleep(name: string, options: string, parts: Part[]): Promise<void> {
-    const { lease } = this;
+  /** Sends the postponed request. Returns whether the job sleeps. */
+  async fallAsleep(): Promise<boolean> {
+    try {
+      return this.postponed === undefined || (await this.#send(this.postponed)) === "sleeping";
+    } catch (error) {
+      log.info(`${this.title} cannot go to sleep: ${error}`);
+      return false;
+    }
+  }
+
+  /** A job with a unique name or a key must not sleep yet. A cancellation would free them during its `finally`. */
+  async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
+    const [{ lease }, { cluster }] = [this, this.shift];
+    if (!knowStay.has(cluster) && (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT)
+      knowStay.add(cluster);
     // The job can wake and arrive here before the answer does. That delivery is a new run, and replaces this lease.
     lease.takesReceipts = false;
     lease.watch();
     try {
-      if ((await this.#write(options, parts)) === "sleeping") throw this.#leave(new Sleeping(name));
+      const answer = await this.#write(knowStay.has(cluster) ? `${options} --stay` : options, parts);
+      if (answer === "leaving") this.postponed = again;
+      if (answer === "leaving" || answer === "sleeping") throw this.#leave(new Sleeping(name));
     } finally {
-      lease.takesReceipts = lease.isRunning && !this.over;
+      lease.takesReceipts = lease.isRunning && (!this.over || this.postponed !== undefined);
     }
   }
 
@@ -179,6 +199,8 @@ export class Stepping implements StepStore {
       try {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
+        // A restore can have brought back older nodes.
+        if (codeOf(error) === "usage") knowStay.delete(this.shift.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);

@@ -9,6 +9,7 @@ use wiber_protocol::{
         KeySubscribeCommand, Line, LineError, LineSplitter, PublishError, ReadCommand, ReceiptCommand,
         ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkReply, WorkRequest, looks_like_http,
     },
+    people::PeopleCommand,
     topic_op::TopicAction,
     work::receipt_offset,
 };
@@ -47,11 +48,12 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
-        let parsed = Command::parse(&text).or_else(|error| {
-            TopicCommand::parse_own_cancel(&text)
-                .map(Command::Topic)
-                .ok_or(error)
-        });
+        let (parsed, only_own) = match Command::parse(&text) {
+            Err(_) if let Some(change) = TopicCommand::parse_own_cancel(&text) => {
+                (Ok(Command::Topic(change)), true)
+            }
+            parsed => (parsed, false),
+        };
         if let Ok(command) = &parsed
             && self.await_turn(command).await.is_none()
         {
@@ -86,10 +88,8 @@ impl Reader<'_> {
             {
                 more(Box::pin(self.ask_connection(parsed, text.len())).await)
             }
-            Err(CommandError::Line(LineError::Unknown))
-                if let Some(parsed) = ConversationCommand::parse(&text) =>
-            {
-                more(Box::pin(self.ask_conversation(parsed)).await)
+            Err(CommandError::Line(LineError::Unknown)) if let Some(step) = step_about_people(&text) => {
+                more(Box::pin(self.ask_about_people(step, text.len())).await)
             }
             Err(CommandError::Line(_)) if let Some(Err(error)) = ReadCommand::parse_before(&text) => {
                 more(self.step(Step::Line(error_line(error))).await)
@@ -107,7 +107,7 @@ impl Reader<'_> {
             Ok(Command::Quit) => finish(self.step(Step::Quit).await),
             Ok(command) => {
                 let turn = Turn::of(&command);
-                let taken = self.command(command, &text).await;
+                let taken = self.command(command, &text, only_own).await;
                 self.note_turn(turn);
                 more(taken)
             }
@@ -223,10 +223,11 @@ impl Reader<'_> {
         Some(())
     }
 
-    async fn ask_conversation(&mut self, parsed: Result<ConversationCommand, LineError>) -> Option<()> {
-        let step = parsed.map(|command| Step::Conversation(command.into()));
-        self.step(step.unwrap_or_else(|error| Step::Line(error_line(error))))
-            .await?;
+    async fn ask_about_people(&mut self, step: Step, bytes: usize) -> Option<()> {
+        if bytes > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        self.step(step).await?;
         self.note_turn(Some(Turn::Any));
         Some(())
     }
@@ -267,8 +268,9 @@ impl Reader<'_> {
         self.step(Step::Line(answer)).await
     }
 
-    /// Handles the command of the line `text`. Returns `None` if the connection has ended.
-    async fn command(&mut self, command: Command<'_>, text: &Bytes) -> Option<()> {
+    /// Handles the command of the line `text`. `only_own` is the option `--own` of a `CANCEL`. Returns `None` if the
+    /// connection has ended.
+    async fn command(&mut self, command: Command<'_>, text: &Bytes, only_own: bool) -> Option<()> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
@@ -287,7 +289,7 @@ impl Reader<'_> {
                 self.open_batch(count, None);
                 return Some(());
             }
-            Command::Topic(change) => Box::pin(self.change_topic(&change, text)).await?,
+            Command::Topic(change) => Box::pin(self.change_topic(&change, only_own)).await?,
             Command::Ack {
                 topic,
                 group,
@@ -376,16 +378,16 @@ impl Reader<'_> {
     async fn change_topic(
         &mut self,
         change: &TopicCommand<'_>,
-        text: &[u8],
+        only_own: bool,
     ) -> Option<Result<(), WriteError>> {
         let TopicAction::Cancel { id } = &change.op else {
             return Some(self.writer.change_topic(change).await);
         };
-        let only_own = TopicCommand::parse_own_cancel(text).is_some();
-        if self.writer.reads_to_cancel(change.topic, only_own).await {
+        let request = self.writer.cancelling(change, id, only_own).await;
+        if request.reads_message() {
             self.await_answers().await?;
         }
-        Some(self.writer.cancel(change, id, only_own).await)
+        Some(self.writer.cancel(request).await)
     }
 
     async fn change_group(
@@ -467,6 +469,15 @@ fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
         }) => has_batches,
         _ => !has_batches,
     }
+}
+
+/// Parses a command about conversations or the users of an application. Returns `None` for another verb.
+fn step_about_people(line: &[u8]) -> Option<Step> {
+    let step = match ConversationCommand::parse(line) {
+        Some(parsed) => parsed.map(|command| Step::Conversation(command.into())),
+        None => PeopleCommand::parse(line)?.map(|command| Step::People(command.into())),
+    };
+    Some(step.unwrap_or_else(|error| Step::Line(error_line(error))))
 }
 
 pub(super) fn answer_line(text: String) -> Vec<u8> {

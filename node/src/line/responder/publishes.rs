@@ -237,6 +237,9 @@ impl Responder<'_> {
             PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
                 return LineError::NEEDS_KEY.write(&mut self.out);
             }
+            PublishOutcome::Work(_) if let Some(Request::Group(op)) = request => {
+                return refusals::group_change(outcome, (topic, &op.group), self.session, &mut self.out);
+            }
             // Only other kinds of records have these outcomes. A sweep that is still going is stuck.
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }

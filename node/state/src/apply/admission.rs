@@ -9,6 +9,7 @@ use std::{
 };
 
 use wiber_protocol::{
+    job::FLOWS_FORMAT,
     job_op::{JobOutcome, Terms},
     record::Record,
     rpc::PublishOutcome,
@@ -16,7 +17,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Key, State, Topic, format_refusal,
+    Command, Due, Key, State, Topic, format_refusal,
     ids::{content, without_trace},
 };
 
@@ -134,8 +135,10 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
+            // A retry can have held the job again since the leader found it due.
+            let is_held = |due| due == Due::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
-                .is_none_or(|waiting| waiting.origin != origin)
+                .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))
                 .then_some(PublishOutcome::NotDelayed);
         }
         if let Command::DeadLetter { topic, group, offset } = Command::of(record)
@@ -150,6 +153,7 @@ impl State {
         };
         of_id
             .or_else(|| self.work_queue_refusal(record))
+            .or_else(|| self.marker_refusal(record))
             .or_else(|| unmet_expectation(record, topic))
             .or_else(|| self.exceeded_limit(record, topic, claims))
     }

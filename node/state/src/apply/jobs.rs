@@ -3,7 +3,8 @@
 //!
 //! | file | rules for |
 //! |---|---|
-//! | `jobs/enqueue.rs` | new jobs, duplicates and unique names |
+//! | `jobs/enqueue.rs` | new jobs, duplicates and replacements |
+//! | `jobs/names.rs` | which job holds a unique name |
 //! | `jobs/crashes.rs` | jobs that have died without an answer |
 //! | `jobs/figures.rs` | the figures for each name of job |
 //! | `jobs/notes.rs` | results and errors |
@@ -19,6 +20,7 @@ mod children;
 mod crashes;
 mod enqueue;
 mod figures;
+mod names;
 mod notes;
 mod restore;
 mod retries;
@@ -231,6 +233,9 @@ impl State {
         if let Some(card) = card.filter(|_| end.is_some()) {
             if end.as_ref().is_some_and(|end| end.state == JobState::Dead) {
                 self.reopen_joins(number, slot, &card);
+                if let Some(name) = card.claimed_name() {
+                    self.hold_successor(number, name);
+                }
             }
             self.jobs.tell_joins(&card);
         }

@@ -5,7 +5,12 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
-    job::JobRef, jobs::Whereabouts, record::Record, rpc::PublishOutcome, settings::TopicPolicy,
+    job::JobRef,
+    job_op::{Cancellable, JobOp},
+    jobs::Whereabouts,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    settings::TopicPolicy,
     topic_op::TopicAction,
 };
 
@@ -43,6 +48,12 @@ impl State {
             None => {}
         }
         let name = &record.topic;
+        if let (TopicAction::Cancel { id }, Some(JobOp::CancelIf(condition))) =
+            (op, record.extras().job_op.as_deref())
+            && !self.is_cancellable(name, id, condition)
+        {
+            return PublishOutcome::NotDelayed;
+        }
         let before = self.records_of(name);
         let unfinished = match self.try_change(log_index, name, op) {
             Ok(unfinished) => unfinished,
@@ -105,6 +116,19 @@ impl State {
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether the delayed message `id` meets `condition`.
+    pub fn is_cancellable(&self, name: &Arc<str>, id: &str, condition: &Cancellable) -> bool {
+        match condition {
+            &Cancellable::At { log_index, ordinal } => self
+                .delayed
+                .get(name, id)
+                .is_some_and(|waiting| waiting.origin == Origin { log_index, ordinal }),
+            Cancellable::Own(user) => self
+                .user_of_delayed(name, id)
+                .is_none_or(|owner| Some(owner) == user.as_deref()),
+        }
     }
 
     /// Cancels the delayed message with `id`. Returns whether that message existed.

@@ -197,6 +197,11 @@ impl Pending {
         self.failure == Some(Failure::Sleeping) && self.place == Place::Waiting && self.fate.is_none()
     }
 
+    /// Returns whether the job sleeps, and holds the lock of its key or waits for it.
+    pub(crate) fn sleeps_with_key(&self) -> bool {
+        self.failure == Some(Failure::Sleeping) && self.key.is_some()
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.fate == Some(Fate::Cancelled)
     }

@@ -15,7 +15,7 @@ use bytes::{BufMut, BytesMut};
 use hashbrown::HashTable;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
-    job_op::{JobOp, Terms},
+    job_op::{JobOp, Replaceable, Terms},
     record::{Extras, Record},
     rpc::PublishOutcome,
 };
@@ -309,7 +309,7 @@ pub(crate) fn content(record: &Record) -> u64 {
         // like a plain message.
         let terms = extras.terms().map(|terms| Terms {
             user: None,
-            may_manage: false,
+            may_replace: Replaceable::None,
             is_sole: false,
             ..terms.clone()
         });

@@ -5,7 +5,10 @@
 //! is stored outside the parent's card, so the end of a child changes only one small page and the counts. The rules are
 //! in `apply/jobs/children.rs`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::BytesMut;
 use wiber_protocol::{
@@ -51,6 +54,8 @@ pub(crate) struct Outcome {
     /// Whether the parent's last attempt has failed because of these children. After a retry, this stays set until the
     /// parent has listed them again.
     pub is_blamed: bool,
+    /// Whether the parent was retried since these children ended, and that retry has not renewed them.
+    pub is_retry_due: bool,
 }
 
 /// The state of a join's parent.
@@ -83,12 +88,34 @@ pub(crate) struct Child {
     /// A hash of the child's message, see [`crate::fingerprint`].
     pub print: u32,
     pub end: Option<JobState>,
+    /// Whether the child is known to have no key. Log format 5 and backups of single queues do not store that.
+    pub is_keyless: bool,
 }
 
 wire! { Compact:
-    struct Outcome { date_ms, is_blamed }
+    struct Outcome { date_ms, is_blamed, is_retry_due }
     struct Chore { next, due_ms }
-    struct Child { number, offset, print, end }
+}
+
+/// The flag for [`Child::is_keyless`], above the bits of the print.
+const IS_KEYLESS: u64 = 1 << u32::BITS;
+
+impl Wire for Child {
+    fn put(&self, out: &mut BytesMut) {
+        let print = u64::from(self.print) + IS_KEYLESS * u64::from(self.is_keyless);
+        put!(out, self.number, self.offset, print, self.end);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        let (number, offset, print) = (reader.get(what)?, reader.get(what)?, reader.varint(what)?);
+        Ok(Self {
+            number,
+            offset,
+            print: u32::try_from(print & !IS_KEYLESS).map_err(|_| DecodeError::unknown(what, print))?,
+            end: reader.get(what)?,
+            is_keyless: print >= IS_KEYLESS,
+        })
+    }
 }
 
 /// A flag in the byte of a join's phase, set if an [`Outcome`] follows the other fields.
@@ -143,6 +170,30 @@ pub(crate) struct Joins {
     chores: BTreeSet<(u64, u64)>,
     children: u64,
     open_children: u64,
+    keyed: Keyed,
+}
+
+/// For each register, the number of kept children that may have a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Keyed(BTreeMap<u64, usize>);
+
+impl Keyed {
+    fn count(&mut self, children: &[Child], adds: bool) {
+        let runs = children.chunk_by(|a, b| (a.number, a.is_keyless) == (b.number, b.is_keyless));
+        for run in runs.filter(|run| !run[0].is_keyless) {
+            let sum = self.0.entry(run[0].number).or_default();
+            *sum = if adds { *sum + run.len() } else { *sum - run.len() };
+            if *sum == 0 {
+                self.0.remove(&run[0].number);
+            }
+        }
+    }
+
+    fn count_join(&mut self, pages: &Pages, id: u64, adds: bool) {
+        for (_, page) in pages.range((id, 0)..=(id, u64::MAX)) {
+            self.count(page, adds);
+        }
+    }
 }
 
 fn count_of(counts: &mut ChildCounts, end: Option<JobState>) -> &mut u64 {
@@ -214,6 +265,9 @@ impl Joins {
         let mut joins = Self::default();
         for (id, join) in all.iter() {
             joins.follow(*id, Join::default(), *join);
+            if join.keeps_children() {
+                joins.keyed.count_join(&pages, *id, true);
+            }
         }
         Self { all, pages, ..joins }
     }
@@ -246,6 +300,11 @@ impl Joins {
         self.open_children
     }
 
+    /// Returns whether an open or dead parent has a child that may have a key in the queue with the register `number`.
+    pub(crate) fn has_keyed_children(&self, number: u64) -> bool {
+        self.keyed.0.contains_key(&number)
+    }
+
     /// Returns `(due time, join id)` of the earliest chore.
     pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
         self.chores.first().copied().filter(|(ms, _)| *ms != Chore::HELD)
@@ -270,11 +329,17 @@ impl Joins {
     pub(crate) fn edit(&mut self, id: u64, change: impl FnOnce(&mut Join)) {
         if let Some((old, (), new)) = self.all.edit(&id, |join| (*join, change(join), *join)) {
             self.follow(id, old, new);
+            if old.keeps_children() != new.keeps_children() {
+                self.keyed.count_join(&self.pages, id, new.keeps_children());
+            }
         }
     }
 
     /// Appends a child to a join.
     pub(crate) fn push(&mut self, id: u64, child: Child) {
+        if self.all[&id].keeps_children() {
+            self.keyed.count(&[child], true);
+        }
         let position = self.all[&id].counts.total;
         let key = (id, position / PAGE_CHILDREN);
         if self
@@ -293,10 +358,15 @@ impl Joins {
     /// Puts an open child in the place of another. The join must not be final.
     pub(crate) fn replace(&mut self, link: Link, child: Child) {
         self.note_end(link, None);
-        self.pages
+        let old = self
+            .pages
             .edit(&(link.join, link.position / PAGE_CHILDREN), |page| {
-                Arc::make_mut(page)[place_in_page(link.position)] = child;
+                std::mem::replace(&mut Arc::make_mut(page)[place_in_page(link.position)], child)
             });
+        if let Some(old) = old.filter(|_| self.all[&link.join].keeps_children()) {
+            self.keyed.count(&[old], false);
+            self.keyed.count(&[child], true);
+        }
     }
 
     /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
@@ -344,6 +414,9 @@ impl Joins {
     pub(crate) fn remove(&mut self, id: u64) {
         if let Some(join) = self.all.remove(&id) {
             self.follow(id, join, Join::default());
+            if join.keeps_children() {
+                self.keyed.count_join(&self.pages, id, false);
+            }
             for page in 0..join.counts.total.div_ceil(PAGE_CHILDREN) {
                 self.pages.remove(&(id, page));
             }

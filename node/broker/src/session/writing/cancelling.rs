@@ -1,9 +1,15 @@
-//! Decides who may cancel a delayed message.
+//! Decides who may cancel or replace a delayed message.
 //!
-//! `apply` cancels whatever has the id. So if the right depends on the message, an unknown id is refused here. Otherwise
-//! another user could publish a message with that id before the cancellation is applied.
+//! If the right depends on the message, the node reads the message, and refuses an unknown id. Another message can take the
+//! id before the commit. So from log format 6 on, the record says what was checked, and `apply` cancels nothing else.
 
-use wiber_protocol::{line::TopicCommand, topic_op::TopicAction};
+use wiber_protocol::{
+    job::FLOWS_FORMAT,
+    job_op::{Cancellable, JobOp, Replaceable},
+    line::TopicCommand,
+    record::Origin,
+    topic_op::TopicAction,
+};
 
 use super::{WriteError, Writer};
 use crate::{
@@ -12,78 +18,136 @@ use crate::{
     session::Session,
 };
 
+/// A user's rights to cancel the delayed messages of one topic. [`Writer::cancel`] takes them.
+pub struct Cancelling<'a> {
+    change: &'a TopicCommand<'a>,
+    id: &'a str,
+    /// Whether the user may cancel the jobs of other users.
+    for_others: Result<(), Forbidden>,
+    /// Whether the right depends on the message: on its subject, or on the user who has enqueued it.
+    reads: Result<bool, AccessError>,
+}
+
+impl Cancelling<'_> {
+    /// Returns whether [`Writer::cancel`] reads the message. The caller must then await its earlier publishes first.
+    pub fn reads_message(&self) -> bool {
+        matches!(self.reads, Ok(true))
+    }
+}
+
 impl Session {
-    /// Returns whether the user may cancel only some of a topic's delayed messages: those with certain subjects, or
-    /// those that are no other user's jobs.
-    async fn cancels_only_some(&self, topic: &str, only_own: bool) -> Result<bool, AccessError> {
-        match self.authorize(SubjectUse::publish(topic, Some(">"))).await {
-            Err(AccessError::Forbidden(Forbidden::Subjects { .. })) => return Ok(true),
-            checked => checked?,
-        }
-        if self.check_cancels_for_others(topic, only_own).is_ok() {
-            return Ok(false);
-        }
-        Ok(self.confirmed_replica().await?.state.read().jobs.has_queue(topic))
-    }
-
-    fn check_cancels_for_others(&self, queue: &str, only_own: bool) -> Result<(), Forbidden> {
-        self.rights.check_name(TopicRight::Manage, queue)?;
-        if only_own {
-            Err(Forbidden::JobOfOther)
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn check_cancel(
-        &self,
-        change: &TopicCommand<'_>,
-        id: &str,
-        only_own: bool,
-    ) -> Result<(), WriteError> {
-        let topic = change.topic;
-        if !self.cancels_only_some(topic, only_own).await? {
-            return Ok(());
+    /// Returns the condition under which `apply` may cancel the message, if there is one.
+    async fn check_cancel(&self, request: Cancelling<'_>) -> Result<Option<Cancellable>, WriteError> {
+        let Cancelling {
+            change,
+            id,
+            for_others,
+            reads,
+        } = request;
+        let (topic, own) = (change.topic, Cancellable::Own(self.user().map(Into::into)));
+        if !reads? {
+            return Ok(for_others.is_err().then_some(own));
         }
         let replica = self.confirmed_anew().await?;
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
-        let request = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
-        if replica.state.read().is_repeated_change(&request) {
-            return Ok(());
+        let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
+        // A repeat only gets its first answer, so its condition fits no message.
+        let origin = if replica.state.read().is_repeated_change(&record) {
+            None
+        } else {
+            let delayed = delayed.ok_or_else(|| WriteError::NotDelayed(id.to_owned()))?;
+            self.authorize(SubjectUse::publish(topic, delayed.extras().key.as_deref()))
+                .await?;
+            if !replica.state.read().is_cancellable(&record.topic, id, &own) {
+                for_others.map_err(AccessError::from)?;
+            }
+            delayed.extras().releases
+        };
+        let Origin { log_index, ordinal } = origin.unwrap_or_default();
+        Ok(Some(Cancellable::At { log_index, ordinal }))
+    }
+
+    /// Returns which jobs of other users a job with the name `unique` may replace. `only_own` spares their delayed jobs.
+    pub(super) async fn may_replace(
+        &self,
+        queue: &str,
+        unique: &str,
+        only_own: bool,
+    ) -> Result<Replaceable, AccessError> {
+        match self.authorize(SubjectUse::manage(queue, None)).await {
+            Err(AccessError::Forbidden(_)) => return Ok(Replaceable::None),
+            checked => checked?,
         }
-        let delayed = delayed.ok_or_else(|| WriteError::NotDelayed(id.to_owned()))?;
-        let key = delayed.extras().key.as_deref();
-        self.authorize(SubjectUse::publish(topic, key)).await?;
-        let state = replica.state.read();
-        if state
-            .user_of_delayed(topic, id)
-            .is_some_and(|user| Some(user) != self.user())
-        {
-            self.check_cancels_for_others(topic, only_own)
-                .map_err(AccessError::from)?;
+        if !only_own {
+            return Ok(Replaceable::All);
         }
-        Ok(())
+        if self.checks_at_commit() {
+            return Ok(Replaceable::Undelayed);
+        }
+        let replica = self.confirmed_anew().await?;
+        Ok(match replica.state.read().user_of_delayed_name(queue, unique) {
+            Some(owner) if Some(owner) != self.user() => Replaceable::None,
+            _ => Replaceable::All,
+        })
+    }
+
+    fn checks_at_commit(&self) -> bool {
+        self.broker
+            .serving()
+            .is_ok_and(|replica| replica.log_format.current() >= FLOWS_FORMAT)
     }
 }
 
 impl Writer {
-    /// Returns whether [`Self::cancel`] may read the message. The caller must then await its earlier publishes first.
-    pub async fn reads_to_cancel(&self, topic: &str, only_own: bool) -> bool {
-        !matches!(self.session.cancels_only_some(topic, only_own).await, Ok(false))
+    /// Prepares `change`, which cancels the delayed message `id`. With `only_own`, another user's job is refused even if this
+    /// user may manage the queue.
+    pub async fn cancelling<'a>(
+        &self,
+        change: &'a TopicCommand<'a>,
+        id: &'a str,
+        only_own: bool,
+    ) -> Cancelling<'a> {
+        let (session, topic) = (&self.session, change.topic);
+        let for_others = match session.rights.check_name(TopicRight::Manage, topic) {
+            Ok(()) if only_own => Err(Forbidden::JobOfOther),
+            checked => checked,
+        };
+        let reads = match session.authorize(SubjectUse::publish(topic, Some(">"))).await {
+            Err(AccessError::Forbidden(Forbidden::Subjects { .. })) => Ok(true),
+            Ok(()) if for_others.is_err() => {
+                let replica = session.confirmed_replica().await;
+                replica.map(|replica| replica.state.read().jobs.has_queue(topic))
+            }
+            checked => checked.map(|()| false),
+        };
+        Cancelling {
+            change,
+            id,
+            for_others,
+            reads,
+        }
     }
 
-    /// Cancels the delayed message `id`. With `only_own`, another user's job is refused even if this user may manage the queue.
-    pub async fn cancel(
-        &mut self,
-        change: &TopicCommand<'_>,
-        id: &str,
-        only_own: bool,
-    ) -> Result<(), WriteError> {
-        let allowed = self.session.check_cancel(change, id, only_own).await;
-        let entry = self.session.audit_topic_change(change.topic, &change.op);
-        self.audit_next(entry, allowed, false)?;
-        self.add_change(change.topic, change.id, TopicAction::Cancel { id: id.to_owned() });
+    /// Adds the cancellation of a delayed message.
+    pub async fn cancel(&mut self, request: Cancelling<'_>) -> Result<(), WriteError> {
+        let (change, id, mut condition) = (request.change, request.id.to_owned(), None);
+        let allowed = self
+            .session
+            .check_cancel(request)
+            .await
+            .map(|checked| condition = checked);
+        self.audit_next(
+            self.session.audit_topic_change(change.topic, &change.op),
+            allowed,
+            false,
+        )?;
+        let condition = condition.filter(|_| self.session.checks_at_commit());
+        self.add(change.topic, |stamper, moment, topic| {
+            let mut record = stamper.topic_op(moment, topic, change.id, TopicAction::Cancel { id });
+            record.extras.get_or_insert_default().job_op = condition.map(|of| JobOp::CancelIf(of).into());
+            record
+        });
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use wiber_protocol::{
-    job::{HEADER_RESULT_TTL, keep_result_ms},
+    job::{FLOWS_FORMAT, HEADER_RESULT_TTL, keep_result_ms},
     job_op::{HEADER_CONTENT_TYPE, JobOp, NOTES_TOPIC, StepAction, StepOp, serial_at},
     jobs::QUEUE_GROUP,
     line::StepCommand,
@@ -63,7 +63,7 @@ pub(in crate::session) fn step_record(
 impl Writer {
     /// Validates a step command, and prepares the write for [`Self::add_step`]. Returns `None` for a progress report
     /// that follows the previous report too soon.
-    pub async fn step(&mut self, command: StepCommand) -> Result<Option<StepWrite>, WriteError> {
+    pub async fn step(&mut self, command: StepCommand, stays: bool) -> Result<Option<StepWrite>, WriteError> {
         command.check().map_err(WriteError::Invalid)?;
         let (key, receipt) = self
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
@@ -116,6 +116,7 @@ impl Writer {
             action: command.action,
             progress: command.progress.map(Into::into),
             known: Vec::new(),
+            stays: stays && replica.log_format.current() >= FLOWS_FORMAT,
         };
         Ok(Some(StepWrite {
             op,

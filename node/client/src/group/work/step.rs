@@ -54,6 +54,7 @@ pub struct Step {
     content_type: Option<String>,
     progress: Option<JobProgress>,
     messages: Vec<Publish>,
+    stays: bool,
 }
 
 impl Step {
@@ -65,6 +66,7 @@ impl Step {
             content_type: None,
             progress: None,
             messages: Vec::new(),
+            stays: false,
         }
     }
 
@@ -124,6 +126,13 @@ impl Step {
         self
     }
 
+    /// Makes a wait or a join answer [`Stepped::Leaving`] instead of going to sleep, if the job holds a unique name or a key. Clean
+    /// up then, and send the request again without this option. Use it only in log format 6, because older nodes refuse it.
+    pub fn stay(mut self) -> Self {
+        self.stays = true;
+        self
+    }
+
     fn may_sleep(&self) -> bool {
         matches!(
             self.action,
@@ -157,7 +166,12 @@ impl Step {
             with: self.messages.len(),
         };
         let mut head = Vec::with_capacity(self.value.len() + 256);
-        JobWrite::Step(command).write(&mut head)?;
+        let verb = if self.stays {
+            JobWrite::StayingStep
+        } else {
+            JobWrite::Step
+        };
+        verb(command).write(&mut head)?;
         head.extend_from_slice(&self.value);
         head.push(b'\n');
         Ok(with_messages(

@@ -7,10 +7,7 @@ mod handler;
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::{
-    sync::{Semaphore, watch},
-    time::Instant,
-};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     jobs::{Declarer, QueueChanges},
@@ -21,7 +18,11 @@ pub use self::handler::{JobError, JobResults};
 use super::{Group, GroupSetup, WorkError, millis};
 use crate::{
     Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
-    group::{holding::Holding, member::WorkerTerms, pulse::Pulse},
+    group::{
+        holding::Holding,
+        member::WorkerTerms,
+        pulse::{Moment, Pulse},
+    },
 };
 
 /// How long a job may run by default: one hour.
@@ -224,7 +225,7 @@ impl Worker {
                         .iter()
                         .map(Holding::pause)
                         .fold(pulse.beat(), Duration::max);
-                    let arrival = (Instant::now(), pause);
+                    let arrival = (Moment::now(), pause);
                     let lease = handle.lease(&job);
                     jobs.extend(lease.map(|lease| self.run_job(&handler, &places, lease, *job, arrival)));
                 }

@@ -111,6 +111,39 @@ mod mutants {
     }
 
     #[test]
+    fn sleep_before_cleanup_is_detected() {
+        is_detected_by(pairs, Broken::SleepBeforeCleanup, "sleeps while its handler runs");
+    }
+
+    #[test]
+    fn retry_covers_one_join_is_detected() {
+        is_detected_by(pairs, Broken::RetryCoversOneJoin, "needs a second retry");
+    }
+
+    #[test]
+    fn child_displaces_parent_is_detected() {
+        is_detected_by(
+            pairs,
+            Broken::ChildDisplacesParent,
+            "children displace their parent",
+        );
+    }
+
+    #[test]
+    fn join_ends_late_is_detected() {
+        is_detected_by(pairs, Broken::JoinEndsLate, "a join ends after its last child");
+    }
+
+    #[test]
+    fn awaited_result_goes_first_is_detected() {
+        is_detected_by(
+            pairs,
+            Broken::AwaitedResultGoesFirst,
+            "before other results have made way",
+        );
+    }
+
+    #[test]
     fn dead_job_frees_key_is_detected() {
         is_detected_by(
             pairs,

@@ -150,6 +150,7 @@ impl State {
             offset: self.topics.next_offset(&record.topic),
             print: print_of(record),
             end: None,
+            is_keyless: self.format.at_least(FLOWS_FORMAT) && record.extras().key.is_none(),
         };
         let outcome = self.store(record);
         if renews {
@@ -179,7 +180,9 @@ impl State {
                 .filter(|(_, child)| child.topic == op.queue && child.extras().key.as_deref() == Some(key));
             Some(same.count() as u64 > keep.saturating_sub(table.of_key(key)?.count_from(op.receipt.offset)))
         };
-        self.format.at_least(FLOWS_FORMAT) && displaces() == Some(true)
+        self.format.at_least(FLOWS_FORMAT)
+            && displaces() == Some(true)
+            && !mutant::is_broken(Mutant::ChildDisplacesParent)
     }
 
     /// Rejects a parent that has listed different children than in an earlier run. If it continued, it could match the
@@ -202,14 +205,17 @@ impl State {
     /// Notes that a child of the join `id` has just ended.
     pub(super) fn date_join(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
-        if self.format.at_least(FLOWS_FORMAT) && self.jobs.joins.get(id).is_some_and(|join| !join.is_complete)
+        if self.format.at_least(FLOWS_FORMAT)
+            && self.jobs.joins.get(id).is_some_and(|join| !join.is_complete)
+            && !mutant::is_broken(Mutant::JoinEndsLate)
         {
             self.jobs.joins.edit(id, |join| join.outcome.date_ms = date_ms);
         }
     }
 
     /// Refuses to turn on `order: key` while a parent may wait for a child that has a key in this queue. The child
-    /// could wait for a lock that its own parent holds, or that another parent holds in a circle.
+    /// could wait for a lock that its own parent holds, or that another parent holds in a circle. Ended children
+    /// count, too, because the retry of their parent can run them again.
     pub(in crate::apply) fn order_refusal(
         &self,
         key: &Key,
@@ -221,22 +227,9 @@ impl State {
             .jobs
             .number_of(&key.topic)
             .filter(|_| is_checked && gets_order && key.is_queue())?;
-        let (joins, register) = (&self.jobs.joins, self.jobs.register(number));
-        let has_keyed_child = |(id, join): (u64, Join)| {
-            joins.children(id, 0).any(|(position, child)| {
-                // The retry of a parent makes it wait for its dead children again.
-                let card = || self.jobs.card_of_child(id, (position, child));
-                child.number == number
-                    && (!join.is_complete || child.end == Some(JobState::Dead))
-                    && self
-                        .key_of_job(register, child.offset, || card()?.letter)
-                        .is_some()
-                    && card().is_some()
-            })
-        };
-        let mut awaited = joins.iter().filter(|(_, join)| join.keeps_children());
-        awaited
-            .any(has_keyed_child)
+        self.jobs
+            .joins
+            .has_keyed_children(number)
             .then_some(PublishOutcome::Work(WorkOutcome::KeyedChildren))
     }
 

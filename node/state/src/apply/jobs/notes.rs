@@ -72,7 +72,7 @@ impl State {
                     _ => is_used = false,
                 })?;
         self.jobs.unused_notes.extend(replaced);
-        self.blame_join(&card, record);
+        self.blame_join(number, slot, &card, record);
         self.mark_empty_result(number, slot, record);
         is_used.then(|| self.add_note(record))
     }

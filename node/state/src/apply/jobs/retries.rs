@@ -6,6 +6,9 @@
 //! A worker can *blame* a join for its job's error. That join is reopened even if later steps are stored. Its children
 //! that have ended without a result are *renewed*: their data may be deleted, so each is stored as a new job from the
 //! parent's list. Only a blamed join renews children, because a parent that never reads the results misses none.
+//!
+//! A run stops at its first error, so it blames only one join. The retry therefore stays *due* for the other joins: when
+//! a later run blames one of them, that join is reopened at once, and the parent runs again instead of dying.
 
 use wiber_protocol::{
     job::{AttemptOutcome, FLOWS_FORMAT, JobStatus, StepKind},
@@ -22,7 +25,7 @@ use crate::{
 
 impl State {
     /// Marks the join that `error` names. `error` is the note of the job's last attempt.
-    pub(super) fn blame_join(&mut self, card: &Card, error: &Record) {
+    pub(super) fn blame_join(&mut self, number: u64, slot: Slot, card: &Card, error: &Record) {
         if self.format.at_least(FLOWS_FORMAT)
             && !mutant::is_broken(Mutant::FailedJoinStaysClosed)
             && let Some((_, name)) = error
@@ -33,10 +36,15 @@ impl State {
                 .jobs
                 .find_step(card, StepKind::Join, name)
                 .and_then(|step| step.join())
+            && let Some(join) = self.jobs.joins.get(id).filter(Join::is_final)
         {
-            self.jobs
-                .joins
-                .edit(id, |join| join.outcome.is_blamed |= join.is_final());
+            self.jobs.joins.edit(id, |join| {
+                (join.outcome.is_blamed, join.outcome.is_retry_due) = (true, false);
+            });
+            let (key, env) = (self.key_of(number), self.now().with(&self.topics));
+            if join.outcome.is_retry_due && self.consumers.excuse_failure(&key, slot.number(), env) {
+                self.reopen_join(number, slot, id);
+            }
         }
     }
 
@@ -68,22 +76,38 @@ impl State {
     /// stored step or join can depend, because those children have probably caused the failure.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
-        for (at, step) in card.steps.iter().enumerate().rev() {
+        for step in card.steps.iter().rev() {
             has_later_step |= step.stage == Stage::Value;
             let Some(id) = step.join() else { continue };
             // A later join can depend on this one only if it began after this one ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
             let join = self.jobs.joins.get(id).filter(Join::is_final);
+            self.cover_by_retry(id);
             if join.is_some_and(|join| join.outcome.is_blamed || (is_last && join.counts.dead > 0)) {
-                self.jobs.joins.edit(id, |join| {
-                    (join.is_complete, join.chore) = (false, Some(Chore::default()));
-                });
-                self.jobs
-                    .cards
-                    .edit(number, slot, |card| card.steps[at].end_ms = None);
-                self.date_join(id);
+                self.reopen_join(number, slot, id);
             }
             later_join_ms = later_join_ms.max(Some(step.start_ms));
+        }
+    }
+
+    fn reopen_join(&mut self, number: u64, slot: Slot, id: u64) {
+        self.jobs.joins.edit(id, |join| {
+            (join.is_complete, join.chore) = (false, Some(Chore::default()));
+        });
+        self.jobs.cards.edit(number, slot, |card| {
+            for step in card.steps.iter_mut().filter(|step| step.join() == Some(id)) {
+                step.end_ms = None;
+            }
+        });
+        self.date_join(id);
+    }
+
+    /// Makes the retry due for a complete join that it does not renew at once.
+    fn cover_by_retry(&mut self, id: u64) {
+        if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
+            self.jobs.joins.edit(id, |join| {
+                join.outcome.is_retry_due |= join.is_final() && !join.outcome.is_blamed;
+            });
         }
     }
 
@@ -151,6 +175,7 @@ impl State {
                     // If the old job ended while it waited here, these children were cancelled with it.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
+                self.cover_by_retry(id);
             }
         }
         self.edit_card(new.number, Slot::Offset(new.offset), |card| {

@@ -118,13 +118,15 @@ impl State {
             return Ok(PublishOutcome::NoSuchGroup);
         };
         let card = self.jobs.cards.get(number, slot).unwrap_or_default();
-        let plan = self
+        let mut plan = self
             .plan_step(origin, &key, &card, op, atomic)
             .inspect_err(|refusal| {
                 if *refusal == StepRefusal::OtherChildren {
                     self.reject_parent(origin, number, op.receipt);
                 }
             })?;
+        let stays = op.stays && self.excludes_others(&key, op.receipt.offset, &card);
+        let is_leaving = plan.sleeps_until_ms.take_if(|_| stays).is_some();
         let has_successors =
             self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::StepSuccessorDropped);
         let author = has_successors.then_some(Author {
@@ -168,11 +170,20 @@ impl State {
             .note_step(&key, op.receipt, effect, self.now().with(&self.topics));
         Ok(
             stored.unwrap_or(answered(match (plan.sleeps_until_ms, plan.stage, op.action) {
+                _ if is_leaving => Stepped::Leaving,
                 (Some(_), ..) => Stepped::Sleeping,
                 (_, Some(_), _) | (.., StepAction::Progress { .. }) => Stepped::Stored,
                 _ => Stepped::Known,
             })),
         )
+    }
+
+    /// Returns whether the end of a running job can start another job, which must not overlap with this job's handler.
+    fn excludes_others(&self, key: &Key, offset: u64, card: &Card) -> bool {
+        let locked = self.consumers.get(key).and_then(|group| group.locked_by(offset));
+        self.format.at_least(FLOWS_FORMAT)
+            && (card.claim.is_some() || locked.is_some())
+            && !mutant::is_broken(Mutant::SleepBeforeCleanup)
     }
 
     fn messages_refusal(&self, plan: &Plan<'_>, author: Option<Author<'_>>) -> Option<Vec<PublishOutcome>> {

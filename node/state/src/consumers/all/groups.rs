@@ -175,11 +175,6 @@ impl Consumers {
                 consumer.open_ledger(&key, env.topics);
             });
             self.report(&key, era, Report::Opened);
-            if key.is_queue() && self.get(&key).is_some_and(Consumer::has_leftover_locks) {
-                self.edit_and_dispatch(&key, env, |group, context| {
-                    group.unlock_sleepers(0..=u64::MAX, context);
-                });
-            }
         }
     }
 }

@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 
 use super::Consumers;
-use crate::consumers::{context::Env, key::Key, transition::Transition};
+use crate::consumers::{context::Env, job::Failure, key::Key, transition::Transition};
 
 impl Consumers {
     /// Returns the number of jobs that sleep or have just woken. The cluster limits this number.
@@ -61,11 +61,24 @@ impl Consumers {
                     .answered
                     .note_verdict(receipt.delivery, &deferred, pending, consumers);
                 group.pass(offset, Transition::Slept { due_ms }, context);
-                group.unlock_sleepers(offset..=offset, context);
             } else {
                 group.apply_verdict(offset, &Verdict::Extend, context);
             }
         });
+    }
+
+    /// Turns the failure that a worker has just reported into a deferral without a delay. Returns false if the job has ended.
+    pub(crate) fn excuse_failure(&mut self, key: &Key, offset: u64, env: Env<'_>) -> bool {
+        let job = self.get(key).and_then(|group| group.pending().get(&offset));
+        let has_failed =
+            job.is_some_and(|job| matches!(job.failure, Some(Failure::Nacked | Failure::Rejected)));
+        if has_failed {
+            self.edit_and_dispatch(key, env, |group, context| {
+                let due_ms = context.now_ms;
+                group.pass(offset, Transition::Deferred { due_ms }, context);
+            });
+        }
+        has_failed
     }
 
     /// Ends the sleep of a job, if it sleeps.

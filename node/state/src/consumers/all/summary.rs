@@ -84,6 +84,7 @@ impl Facts {
                 wake_ms,
                 pending.first_ms(Wait::End),
                 pending.first_ms(Wait::Deadline),
+                consumer.sleeper_to_unlock().and(Some(0)),
                 pending.first_ms(Wait::Sleep).filter(|ms| *ms < u64::MAX),
             ]
             .into_iter()

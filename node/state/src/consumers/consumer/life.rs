@@ -4,7 +4,7 @@
 //! itself, a rule could easily miss a part. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A
 //! new part that tracks jobs needs one line in that function. Only the bulk changes at the end of this file bypass it.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
     jobs::JobState,
@@ -18,7 +18,7 @@ use crate::{
     consumers::{
         compat::Era,
         context::{Context, Source},
-        job::{Failure, LaneId, Pending, Place, Rare},
+        job::{LaneId, Pending, Place, Rare},
         parts::{
             holders::Held,
             observers::{Seen, history::Step},
@@ -198,27 +198,12 @@ impl Consumer {
         }
     }
 
-    /// Returns whether locks are left over from `order: key`, which sleeping jobs must give up.
-    pub(crate) fn has_leftover_locks(&self) -> bool {
-        self.era.unlocks_sleepers() && !self.definition.by_key() && self.backlog.lock_count() > 0
-    }
-
-    /// Unlocks the keys of the sleeping jobs among `offsets`, if `order: key` was turned off. Children may then have
-    /// keys, and a child must not wait for the lock of a job that waits for the child.
-    pub(crate) fn unlock_sleepers(&mut self, offsets: RangeInclusive<u64>, context: &Context<'_>) {
-        if !self.has_leftover_locks() {
-            return;
-        }
-        let sleepers = self
-            .pending
-            .range(offsets)
-            .filter(|(_, job)| job.failure == Some(Failure::Sleeping));
-        let locked = sleepers.filter_map(|(offset, job)| Some((*offset, job.key.clone()?)));
-        for (offset, key) in locked.collect::<Vec<_>>() {
-            self.pass(offset, Transition::Unlocked, context);
-            let next = self.backlog.unlock(&key, offset, context.source);
-            self.unqueue(next, context);
-        }
+    /// Makes a sleeping job give up the lock of its key, or its wait for that lock.
+    pub(crate) fn unlock_sleeper(&mut self, offset: u64, context: &Context<'_>) {
+        let key = self.pending[&offset].key.clone();
+        self.pass(offset, Transition::Unlocked, context);
+        let next = key.and_then(|key| self.backlog.unlock(&key, offset, context.source));
+        self.unqueue(next, context);
     }
 
     /// Locks the key of a job that is already pending. If another job has the lock, queues this job for the lock and returns

@@ -98,6 +98,8 @@ pub(crate) struct PendingJobs {
     /// One schedule for each variant of [`Wait`].
     schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
+    /// The jobs for which [`Pending::sleeps_with_key`] holds.
+    locked_sleepers: PagedSet<u64>,
     /// The number of redriven or parked jobs that refer to a dead letter through [`Rare::copy`].
     copies: u64,
 }
@@ -148,6 +150,10 @@ impl PendingJobs {
 
     pub(crate) fn last_ms(&self, wait: Wait) -> Option<u64> {
         self.waiting(wait).last().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub(crate) fn first_locked_sleeper(&self) -> Option<u64> {
+        self.locked_sleepers.first().copied()
     }
 
     pub(crate) fn parked(&self) -> &BTreeSet<u64> {
@@ -232,6 +238,9 @@ impl PendingJobs {
     pub(crate) fn insert(&mut self, offset: u64, job: Pending) {
         self.tally.count(&job, true);
         self.copies += u64::from(job.copy.is_some());
+        if job.sleeps_with_key() {
+            self.locked_sleepers.insert(offset);
+        }
         match job.place {
             Place::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
             Place::Waiting | Place::Watched => {
@@ -247,6 +256,9 @@ impl PendingJobs {
         let job = self.all.remove(&offset)?;
         self.tally.count(&job, false);
         self.copies -= u64::from(job.copy.is_some());
+        if job.sleeps_with_key() {
+            self.locked_sleepers.remove(&offset);
+        }
         match job.place {
             Place::Waiting | Place::Watched => {
                 self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset));
@@ -262,10 +274,13 @@ impl PendingJobs {
         std::mem::replace(self, Self::new(self.era, self.max_attempts)).all
     }
 
-    /// Edits a job in place, without reindexing it. So `change` may set only the job's key and lane.
+    /// Edits a job in place, without rescheduling it. So `change` may only give the job a key or a lane.
     pub(crate) fn label(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
         if let Some(job) = self.all.get_mut(&offset) {
             change(job);
+            if job.sleeps_with_key() {
+                self.locked_sleepers.insert(offset);
+            }
         }
     }
 

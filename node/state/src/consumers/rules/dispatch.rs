@@ -60,7 +60,7 @@ impl Consumer {
     /// records.
     pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
         let before = (self.progress.delivered.0, self.backlog.next());
-        let woken = self.wake_due(context);
+        let sleepers = self.unlock_sleepers(context) + self.wake_due(context);
         self.expire(context);
         let again_ms = (self.holders.member_count() > 0).then(|| self.serve_members(context));
         let deadline_ms = self.holders.next_deadline().map(|(due_ms, _)| due_ms);
@@ -68,7 +68,7 @@ impl Consumer {
         self.pace.has_capacity = self.holders.have_room();
         let only_waits = self.pace.has_capacity && self.pace.wake_ms.is_none() && self.pending().is_empty();
         self.backlog.idle_if(only_waits, context.source);
-        woken + self.progress.delivered.0 - before.0
+        sleepers + self.progress.delivered.0 - before.0
             + (self.backlog.next() - before.1).min(plan_steps() as u64)
     }
 

@@ -150,7 +150,6 @@ impl Consumer {
         if gets_order {
             self.lock_all(context);
         }
-        self.unlock_sleepers(0..=u64::MAX, context);
         self.configure_lanes(has_new_filter, context.source);
         if has_new_filter {
             self.restart_counts(context.source);

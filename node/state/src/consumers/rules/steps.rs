@@ -23,6 +23,8 @@ use crate::{
 /// rest.
 const MOST_WOKEN: usize = 4_096;
 const MOST_RECALLED: usize = 64;
+/// The same bound for the sleeping jobs that unlock their keys.
+const MOST_UNLOCKED: u64 = if cfg!(test) { 2 } else { 1_024 };
 
 impl Consumer {
     pub(crate) fn wake(&mut self, offset: u64, context: &Context<'_>) {
@@ -52,6 +54,30 @@ impl Consumer {
             self.wake(*offset, context);
         }
         due.len() as u64
+    }
+
+    /// Returns a sleeping job that still has its key although `order: key` is off. Children may then have keys, and a
+    /// child must not wait for the lock of a job that waits for the child.
+    pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
+        let first = self.pending().first_locked_sleeper();
+        first.filter(|_| self.era.unlocks_sleepers() && !self.definition.by_key())
+    }
+
+    /// Returns how many jobs have unlocked their keys.
+    pub(super) fn unlock_sleepers(&mut self, context: &Context<'_>) -> u64 {
+        let mut count = 0;
+        while let Some(offset) = self.sleeper_to_unlock().filter(|_| count < MOST_UNLOCKED) {
+            self.unlock_sleeper(offset, context);
+            count += 1;
+        }
+        count
+    }
+
+    /// Returns the offsets of the jobs that workers may be processing. It visits all pending jobs.
+    pub(crate) fn at_workers(&self) -> impl Iterator<Item = u64> {
+        self.pending()
+            .iter()
+            .filter_map(|(offset, job)| job.is_at_worker().then_some(*offset))
     }
 
     pub(super) fn set_aside(&mut self, offset: u64, context: &Context<'_>) {

@@ -70,7 +70,11 @@ impl<C: Carrier> Writer<'_, C> {
                 // The child's queue is not restored. Mark an open child as lost, or its parent would wait for ever.
                 (child.number, child.end) = (u64::MAX, child.end.or(Some(JobState::Lost)));
             }
-            child
+            // The receiving cluster may still have log format 5.
+            Child {
+                is_keyless: false,
+                ..child
+            }
         };
         for (old, mut join) in jobs.joins.iter() {
             let Some(&id) = self.joins.get(&old) else {

@@ -243,7 +243,8 @@ impl State {
     ) -> Option<(ChildPage, Vec<Option<JobView>>)> {
         let id = self.join_named(queue, serial, &query.join)?;
         let (mut page, mut views, mut bytes, mut visits) = (ChildPage::default(), Vec::new(), 0, 0);
-        page.counts = self.jobs.joins.get(id)?.counts;
+        let join = self.jobs.joins.get(id)?;
+        (page.counts, page.retry_due) = (join.counts, join.is_final() && join.outcome.is_retry_due);
         for (passed, (position, child)) in self.jobs.joins.children(id, query.from).enumerate() {
             let is_full = views.len() as u64 >= query.limit.unwrap_or(MAX_LISTED_JOBS) || bytes >= PAGE_BYTES;
             if is_full || passed >= PASSED_CHILDREN || visits >= VISITED_CHILDREN {

@@ -48,6 +48,7 @@ fn step(receipt: Receipt, name: &str, action: StepAction, messages: Vec<Record>)
         action,
         progress: None,
         known: Vec::new(),
+        stays: false,
     };
     let mut records = [
         vec![hidden(

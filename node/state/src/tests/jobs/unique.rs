@@ -1,6 +1,9 @@
 //! Tests unique names.
 
-use wiber_protocol::{job_op::Unique, work_op::Letter};
+use wiber_protocol::{
+    job_op::{Cancellable, Replaceable, Unique},
+    work_op::Letter,
+};
 
 use super::*;
 
@@ -21,6 +24,46 @@ pub(super) fn keeping(id: &str) -> Record {
 
 pub(super) fn replacing(id: &str) -> Record {
     job_with(id, Some(terms(true, None)), None)
+}
+
+/// Returns a delayed job of `user` that replaces the job of its unique name.
+pub(super) fn by(id: &str, user: &str, may_replace: Replaceable) -> Record {
+    let terms = Terms {
+        user: Some(user.into()),
+        may_replace,
+        ..terms(true, None)
+    };
+    job_with(id, Some(terms), Some(9))
+}
+
+#[test]
+fn the_job_of_another_user_that_arrives_before_the_commit_is_neither_cancelled_nor_replaced() {
+    let cancel = |condition| {
+        record("q", |extras| {
+            extras.topic_op = Some(TopicAction::Cancel { id: "a".to_owned() });
+            extras.job_op = Some(JobOp::CancelIf(condition).into());
+        })
+    };
+    let mut case = Case::new();
+    let at = |log_index| Cancellable::At {
+        log_index,
+        ordinal: 0,
+    };
+    let index = case.state.next_index();
+    case.send(by("a", "ann", Replaceable::None));
+    for condition in [at(index - 1), Cancellable::Own(Some("bob".into()))] {
+        assert_eq!(case.send(cancel(condition)), PublishOutcome::NotDelayed);
+    }
+    assert_eq!(
+        case.send(by("b", "bob", Replaceable::Undelayed)),
+        PublishOutcome::Job(JobOutcome::NotOwner)
+    );
+    case.send(cancel(at(index)));
+    assert_eq!(case.states("a b"), "cancelled -");
+    case.send(by("c", "ann", Replaceable::None));
+    case.wait(9);
+    case.send(by("d", "bob", Replaceable::Undelayed));
+    assert_eq!(case.states("c d"), "cancelled delayed");
 }
 
 #[test]
@@ -124,28 +167,23 @@ fn a_refused_replacement_cancels_nothing() {
             ..ClusterLimits::default()
         },
     );
-    let by = |id, user: &str, may_manage| {
-        job_with(
-            id,
-            Some(Terms {
-                user: Some(user.into()),
-                may_manage,
-                ..terms(true, None)
-            }),
-            Some(9),
-        )
-    };
-    case.send(by("a", "ann", false));
+    case.send(by("a", "ann", Replaceable::None));
     assert_eq!(
-        case.send(by("b", "bob", false)),
+        case.send(by("b", "bob", Replaceable::None)),
         PublishOutcome::Job(JobOutcome::NotOwner)
     );
     assert_eq!(
-        case.apply(atomic([by("c", "ann", false), job_with("x", None, Some(9))]))[1],
+        case.apply(atomic([
+            by("c", "ann", Replaceable::None),
+            job_with("x", None, Some(9))
+        ]))[1],
         PublishOutcome::TooManyDelayed
     );
     assert_eq!(case.states("a b c"), "delayed - -");
-    case.apply(vec![by("d", "ann", false), by("e", "bob", true)]);
+    case.apply(vec![
+        by("d", "ann", Replaceable::None),
+        by("e", "bob", Replaceable::All),
+    ]);
     assert_eq!(case.states("a d e"), "cancelled cancelled delayed");
 }
 

@@ -18,7 +18,8 @@ use super::{
     handler::{JobError, JobResults, Then},
 };
 use crate::{
-    JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::work::obstacle::Obstacle,
+    JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pulse::Moment,
+    group::work::obstacle::Obstacle,
 };
 
 /// The pause before an answer that was not stored is sent again.
@@ -46,7 +47,7 @@ impl Worker {
         places: &Semaphore,
         lease: Lease,
         job: RecordDetails,
-        (arrived, pause): (Instant, Duration),
+        (arrived, pause): (Moment, Duration),
     ) where
         R: Into<JobResults> + Send + 'static,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
@@ -61,7 +62,7 @@ impl Worker {
             if let Some(ending) = self.check_receipt(&lease, pause + arrived.elapsed()).await {
                 return ending;
             }
-            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(job))));
+            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(with_text(job)))));
             Ending::Failed(match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
                     return self
@@ -258,4 +259,15 @@ impl Worker {
             return Ending::Failed(JobError::defer(delay));
         }
     }
+}
+
+/// A node sends a large text with many control characters only as `data`. A handler must not take it for an empty job.
+fn with_text(mut job: RecordDetails) -> RecordDetails {
+    if job.text.is_empty()
+        && let Ok(body) = job.body()
+        && let Ok(text) = String::from_utf8(body)
+    {
+        job.line.text = text;
+    }
+    job
 }

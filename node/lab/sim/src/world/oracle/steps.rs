@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `steps/requests.rs` | the outcome of each step, wait, piece of a join and signal in the log |
 //! | `steps/audit.rs` | after each entry: which jobs start, sleep, wake and end, and what is left of them |
+//! | `steps/children.rs` | that children spare their parent, when their join ends, and how long their results wait for room |
 //! | `steps/reports.rs` | what handlers have run and read |
 //! | `steps/retries.rs` | what the retry of a parent does to its joins and children |
 //! | `steps/rivals.rs` | with `--pairs`: unique names, keys, priorities and limits |
@@ -12,6 +13,7 @@
 //! or the end of a child from the cards and joins, which are what it checks.
 
 mod audit;
+mod children;
 mod reports;
 mod requests;
 mod retries;
@@ -19,12 +21,15 @@ mod rivals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tokio::time::Instant;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     job::{FLOWS_FORMAT, JobStatus, Steering},
     job_op::{JobOp, JobOutcome, NOTES_TOPIC, serial_at},
     record::Record,
     rpc::PublishOutcome,
+    settings::TopicPolicy,
+    topic_op::TopicAction,
     work_op::{Verdict, WorkAction, WorkOutcome},
 };
 use wiber_state::{Change, State};
@@ -57,6 +62,9 @@ pub(super) struct Steps {
     clock_ms: u64,
     format: u32,
     rules: BTreeMap<&'static str, Rules>,
+    keep_per_key: BTreeMap<&'static str, Option<u64>>,
+    /// When the simulation began to fill all disks.
+    filled_at: Option<Instant>,
     /// The reports that the known part of the log does not decide yet.
     reports: Vec<Report>,
 }
@@ -151,6 +159,10 @@ struct Join {
     renews: bool,
     /// Whether it has passed from a parent that had ended to the renewed parent. Results may have gone in between.
     is_inherited: bool,
+    /// The retry of its parent that has not renewed its children yet.
+    due_retry: Option<Retry>,
+    /// The log format in which it began.
+    format: u32,
 }
 
 impl Job {
@@ -260,6 +272,7 @@ impl Steps {
         if let (Some((queue, receipt)), PublishOutcome::Published { .. }) = (record.extras().note(), outcome)
             && let Some(at) = self.find(queue, serial_at(receipt.offset))
         {
+            self.check_dropped_result(world, at, record);
             self.follow_note(at, record);
         }
         let Some(queue) = queue_of(&record.topic) else {
@@ -319,6 +332,10 @@ impl Steps {
                     }
                     _ => {}
                 }
+            }
+            PublishOutcome::TopicChanged { .. } if let Some(TopicAction::Set(values)) = &extras.topic_op => {
+                self.keep_per_key
+                    .insert(queue, TopicPolicy::DEFAULT.with(values).keep_per_key);
             }
             PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
                 if self.changes.insert(record.id.clone()) =>

@@ -21,7 +21,7 @@ use crate::{
 };
 
 pub(super) const USAGE_STEP: LineError = LineError::Usage(
-    "STEP <queue> <bytes> --receipt <receipt> [--name <name> [--type <content type>] [--ran <ms>] | --wait <name> [--timeout <ms>] | --join <name> [--from <position>] [--more] [--no-wait] | --last] [--progress <0 to 1> [--text <text>]] [--with <count>]",
+    "STEP <queue> <bytes> --receipt <receipt> [--name <name> [--type <content type>] [--ran <ms>] | --wait <name> [--timeout <ms>] | --join <name> [--from <position>] [--more] [--no-wait] | --last] [--stay] [--progress <0 to 1> [--text <text>]] [--with <count>]",
 );
 const USAGE_STEPS: LineError = LineError::Usage(
     "STEPS <queue> (--receipt <receipt> | --id <id> [--serial <n>]) [--name <name>] [--from <n>]",
@@ -129,8 +129,8 @@ fn push_flag(out: &mut Vec<u8>, flag: &str, is_set: bool) {
 }
 
 impl StepCommand {
-    /// The caller must [`Self::check`] the values.
-    pub(super) fn parse(queue: &str, value_bytes: u64, rest: &str) -> Result<Self, LineError> {
+    /// Also returns whether `--stay` is given. The caller must [`Self::check`] the values.
+    pub(super) fn parse(queue: &str, value_bytes: u64, rest: &str) -> Result<(Self, bool), LineError> {
         let mut options = Options::parse(rest, USAGE_STEP)?;
         let (name, action) = options.step_action()?;
         let progress = match options.read("--progress", |word| word.parse().map_err(|_| BAD_PROGRESS))? {
@@ -152,8 +152,9 @@ impl StepCommand {
                 .read("--with", |word| word.parse().map_err(|_| USAGE_STEP))?
                 .unwrap_or(0),
         };
+        let stays = options.take("--stay").is_some();
         check(options.given.is_empty(), USAGE_STEP)?;
-        check_batch(command.with.max(1)).map(|()| command)
+        check_batch(command.with.max(1)).map(|()| (command, stays))
     }
 
     /// Checks the values and their combination.
@@ -182,7 +183,7 @@ impl StepCommand {
             .try_for_each(|text| check_name(text))
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, stays: bool, out: &mut Vec<u8>) {
         push_words(out, &["STEP", &self.queue, &self.value_bytes.to_string()]);
         push_encoded_option(out, "receipt", &self.receipt);
         match self.action {
@@ -202,6 +203,7 @@ impl StepCommand {
             }
             StepAction::Progress { is_last } => push_flag(out, "--last", is_last),
         }
+        push_flag(out, "--stay", stays);
         push_text(out, "type", self.content_type.as_deref());
         if let Some(progress) = &self.progress {
             push_option(out, "progress", progress.fraction);

@@ -2,13 +2,14 @@
 //! format 5 shows each fault as it was released.
 
 use wiber_protocol::{
+    job_op::Replaceable,
     settings::TopicPolicy,
     work::{GroupChanges, OnExhausted, Order},
     work_op::{Expiry, Parting},
 };
 
 use super::{
-    super::unique::{keeping, replacing},
+    super::unique::{by, keeping, replacing},
     *,
 };
 
@@ -189,4 +190,73 @@ fn a_child_does_not_displace_its_parent() {
         case.change_topic("q", TopicAction::Set(settings.all()));
         assert_eq!((case.join(receipt, "a p1"), &*case.states("p")), expected);
     }
+}
+
+#[test]
+fn a_queue_is_not_moved_while_a_unique_job_runs() {
+    let refused = PublishOutcome::Work(WorkOutcome::UniqueJobsRun);
+    let (moved, seek) = (
+        PublishOutcome::GroupChanged,
+        group_op("q", GroupAction::Seek { next_offset: 2 }),
+    );
+    for (format, first, expected) in [
+        (5, keeping("a"), moved),
+        (6, job("a"), moved),
+        (6, keeping("a"), refused),
+    ] {
+        let (mut case, receipt) = Case::running(format, first);
+        assert_eq!(case.send(seek.clone()), expected);
+        case.answer(receipt, NACK);
+        assert_eq!(case.send(seek.clone()), moved);
+    }
+}
+
+#[test]
+fn the_retry_of_a_parked_job_holds_its_successor_even_if_that_is_on_its_way() {
+    let (mut case, receipt) = Case::running(6, keeping("a"));
+    case.set(|changes| {
+        (changes.order, changes.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
+    });
+    case.answer(receipt, REJECT);
+    case.send(by("b", "ann", Replaceable::None));
+    case.clock_ms += 9;
+    let release = case.of_leader();
+    assert_eq!(case.steer(Steering::Retry, &["a"]), (1, 0));
+    assert_eq!(case.apply(release), [PublishOutcome::NotDelayed]);
+    assert_eq!(case.states("a b"), "waiting delayed");
+    case.run(Verdict::Ack);
+    assert_eq!(case.states("a b"), "done waiting");
+}
+
+#[test]
+fn the_order_by_key_is_refused_for_a_cancelled_child_only_if_that_has_a_key() {
+    for (key, expected) in [
+        (None, CHANGED),
+        (Some("k"), PublishOutcome::Work(WorkOutcome::KeyedChildren)),
+    ] {
+        let ((mut case, receipt), mut all) = (Case::with_parent(), children("a"));
+        all[0].extras.get_or_insert_default().key = key.map(str::to_owned);
+        case.apply(step(receipt, "j", piece(0, false), all.clone()));
+        case.steer(Steering::Cancel, &["a"]);
+        let receipt = case.take();
+        case.apply(step(receipt, "j", piece(0, false), all));
+        assert_eq!(case.set_order(Order::Key), expected);
+    }
+}
+
+#[test]
+fn many_sleepers_unlock_their_keys_over_several_entries() {
+    let mut case = Case::new();
+    case.set_order(Order::Key);
+    for id in ["a", "b", "c", "d", "e"] {
+        case.send(job(id));
+        let receipt = case.take();
+        assert_eq!(case.step(receipt, "w", FOR_EVER, ""), SLEEPING);
+    }
+    case.send(job("e2"));
+    let before = case.state.next_index();
+    case.set_order(Order::None);
+    assert!(case.state.next_index() >= before + 3);
+    case.run(Verdict::Ack);
+    assert_eq!(case.states("e2"), "done");
 }

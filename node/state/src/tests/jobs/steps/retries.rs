@@ -112,6 +112,32 @@ fn a_done_child_does_not_run_again_if_the_last_attempt_has_failed_for_another_re
 }
 
 #[test]
+fn one_retry_renews_each_join_that_a_later_run_blames_once() {
+    let (mut case, mut receipt) = Case::with_parent();
+    let mut run_join = |case: &mut Case, name| {
+        assert_eq!(case.step(receipt, name, piece(0, false), name), SLEEPING);
+        let child = case.take();
+        case.answer_with(child, Verdict::Ack, DROPPED);
+        receipt = case.take();
+        assert_eq!(case.step(receipt, name, piece(0, false), name), STORED);
+        receipt
+    };
+    run_join(&mut case, "j");
+    let receipt = run_join(&mut case, "k");
+    case.answer_with(receipt, REJECT, BLAME);
+    case.steer(Steering::Retry, &["p"]);
+    for (name, expected) in [("j", "retrying"), ("k", "dead")] {
+        let receipt = case.take();
+        assert_eq!(case.step(receipt, name, piece(0, false), name), SLEEPING);
+        case.run(Verdict::Ack);
+        let receipt = case.take();
+        assert_eq!(case.step(receipt, name, piece(0, false), name), STORED);
+        case.answer_with(receipt, REJECT, (HEADER_FAILED_JOIN, "k"));
+        assert_eq!(case.states("p"), expected);
+    }
+}
+
+#[test]
 fn a_result_outlasts_every_limit_while_its_parent_is_open() {
     let (mut case, receipt) = Case::with_parent();
     assert_eq!(case.join(receipt, "a b c"), SLEEPING);

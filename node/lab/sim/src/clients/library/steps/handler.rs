@@ -240,10 +240,14 @@ impl<'a> Run<'a> {
     async fn write(&self, step: &Step) -> Result<Stepped, Exit> {
         let (program, world) = (self.program, self.program.world());
         self.stumble().await?;
+        let mut staying = (!world.settings().pairs.is_empty()).then(|| step.clone().stay());
         let answer = loop {
-            let answer = Box::pin(self.group.step(self.receipt, step)).await;
+            let answer = Box::pin(self.group.step(self.receipt, staying.as_ref().unwrap_or(step))).await;
             say!(world, program.name, "writes with {}: {answer:?}", self.receipt);
-            if !matches!(answer, Err(WorkError::Unknown(_))) && program.whim() < 93 {
+            if answer == Ok(Stepped::Leaving) {
+                staying = None;
+                self.stumble().await?;
+            } else if !matches!(answer, Err(WorkError::Unknown(_))) && program.whim() < 93 {
                 break program.endure(answer).ok_or(Exit::Leave)?;
             }
         };
@@ -352,6 +356,8 @@ impl<'a> Run<'a> {
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.whim() {
+            // The parent can also die without naming the join. Its retry must cover the join all the same.
+            _ if lacks_result && insists && self.program.dice.permille(300) => Err(Exit::Reject),
             _ if lacks_result && insists => Err(Exit::Blame(name)),
             // A worker of an older library does not name the join.
             40..55 if lacks_result => Err(Exit::Reject),

@@ -16,7 +16,7 @@ use wiber_client::{
     GroupChanges, GroupSetup, NewJob, OnDuplicate, OnExhausted, Order, QUEUE_GROUP, QueueChanges, Rate,
     TopicAction, WorkError, WorkRefusal,
 };
-use wiber_protocol::job::FLOWS_FORMAT;
+use wiber_protocol::{job::FLOWS_FORMAT, settings::TopicPolicy};
 
 use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_explained};
 use crate::{
@@ -72,6 +72,7 @@ impl Meeting {
         let program = &self.program;
         sleep(program.dice.pause(0, 6_000)).await;
         self.declare().await;
+        self.limit_versions().await;
         tokio::select! {
             biased;
             () = Box::pin(self.direct()) => {}
@@ -263,6 +264,24 @@ impl Meeting {
         (group.backoff_ms, group.lanes) = (Some(vec![0]), Some(program.dice.pick(&[0, 1])));
         while (program.allow(program.client.declare_queue(self.queue, changes.clone()).await)).is_none() {
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns whether the queue may get `keep_per_key`. Only the main job and its children then share a key.
+    fn limits_versions(&self) -> bool {
+        self.has(Feature::Join) && (self.has(Feature::Signal) || self.has(Feature::Timeout))
+    }
+
+    async fn limit_versions(&self) {
+        let (program, mut policy) = (&self.program, TopicPolicy::DEFAULT);
+        if self.limits_versions() && program.oracle().log_format() >= FLOWS_FORMAT {
+            policy.keep_per_key = Some(program.dice.pick(&[1, 2, 3]));
+            while !program
+                .change_flows(self.queue, TopicAction::Set(policy.chosen()))
+                .await
+            {
+                sleep(PAUSE).await;
+            }
         }
     }
 

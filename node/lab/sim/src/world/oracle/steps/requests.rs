@@ -41,7 +41,7 @@ impl Job {
             }
             PublishOutcome::Job(JobOutcome::Stepped(answer)) => Some(Ok(answer)),
             PublishOutcome::Job(JobOutcome::StepRefused(
-                StepRefusal::BadChild | StepRefusal::ChildInOrder,
+                StepRefusal::BadChild | StepRefusal::ChildInOrder | StepRefusal::ChildReplacesParent,
             )) => None,
             PublishOutcome::Job(JobOutcome::StepRefused(refusal)) => Some(Err(refusal)),
             _ => None,
@@ -74,6 +74,7 @@ impl Steps {
         let at = self
             .find(&op.queue, serial_at(op.receipt.offset))
             .expect("only stored jobs have receipts");
+        self.check_displacement(world, &self.jobs[at], op, (records, outcomes))?;
         let (job, messages) = (&mut self.jobs[at], &records[1..]);
         let Some(answer) = job.take_answer(outcomes[0]) else {
             if matches!(outcomes[0], PublishOutcome::Work(WorkOutcome::Expired(_))) {
@@ -113,6 +114,10 @@ impl Steps {
             }
             StepAction::Progress { .. } => (Ok(Stepped::Stored), 0),
         };
+        if answer == Ok(Stepped::Stored) {
+            self.check_join_time(&self.jobs[at], &op.name, state)?;
+        }
+        let stays = self.check_stay(world, &self.jobs[at], op, answer.ok())?;
         let job = &mut self.jobs[at];
         // `piece` has checked the messages before `first`, if they are the children of an open join.
         let mut taken = outcomes[1..].iter().map(|outcome| is_taken(*outcome));
@@ -121,7 +126,7 @@ impl Steps {
         } else {
             !taken.any(|is_so| is_so)
         };
-        if answer != expected || !are_right {
+        if expected != (if stays { Ok(Stepped::Sleeping) } else { answer }) || !are_right {
             return Err(format!(
                 "{op:?} must get {expected:?} and store its messages from {first} on, but has {outcomes:?}: {job:?}"
             ));
@@ -134,10 +139,23 @@ impl Steps {
             "the next job of a step's own unique name is dropped",
             job,
         )?;
-        job.has_receipt = matches!(answer, Ok(Stepped::Stored | Stepped::Known));
+        job.has_receipt = stays || matches!(answer, Ok(Stepped::Stored | Stepped::Known));
         job.lease = job.lease.filter(|_| job.has_receipt);
         job.sleeps_in = (answer == Ok(Stepped::Sleeping)).then(|| op.name.clone());
-        for (index, (message, outcome)) in messages.iter().zip(&outcomes[1..]).enumerate() {
+        self.add_messages(world, at, op, (messages, &outcomes[1..]), state);
+        Ok(())
+    }
+
+    /// Follows the messages of a step of the job `at`, or the children of its join.
+    fn add_messages(
+        &mut self,
+        world: &World,
+        at: usize,
+        op: &StepOp,
+        (messages, outcomes): (&[Record], &[PublishOutcome]),
+        state: &State,
+    ) {
+        for (index, (message, outcome)) in messages.iter().zip(outcomes).enumerate() {
             let child = self.jobs.len();
             self.apply(world, message, *outcome);
             if let (StepAction::Join(piece), true) = (op.action, is_stored(*outcome)) {
@@ -152,7 +170,6 @@ impl Steps {
                 }
             }
         }
-        Ok(())
     }
 
     /// Returns the right answer to a piece of a join, and the number of its messages that are children already.
@@ -168,6 +185,7 @@ impl Steps {
         let at = *self.jobs[parent].joins.entry(op.name.clone()).or_insert_with(|| {
             self.joins.push(Join {
                 parent,
+                format: self.format,
                 is_detached: piece.is_detached,
                 ..Join::default()
             });

@@ -17,6 +17,10 @@ pub(super) enum Retry {
     OfDead,
     /// The account does not know whether the last attempt has failed or timed out, so no join must open.
     InBackoff,
+    /// The job has blamed a join that an earlier retry covers, or may cover.
+    Continued {
+        is_sure: bool,
+    },
 }
 
 impl Steps {
@@ -27,6 +31,13 @@ impl Steps {
             job.lacks_result |= header == HEADER_RESULT_ERROR;
             if header == HEADER_FAILED_JOIN && self.format >= FLOWS_FORMAT {
                 job.blamed = job.joins.get(value).copied();
+                if let Some(join) = job.blamed.map(|place| &mut self.joins[place])
+                    && let Some(retry) = join.due_retry.take_if(|_| join.ends.is_some())
+                {
+                    job.retry = Some(Retry::Continued {
+                        is_sure: retry == Retry::OfDead,
+                    });
+                }
             }
         }
     }
@@ -52,6 +63,17 @@ impl Steps {
                 // A join that has ended a second time is later than the joins that were stored before that.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
                 must |= is_last && *end == Life::Dead && !child.is_purged;
+            }
+            if let Retry::Continued { is_sure } = retry {
+                let is_due = is_sure && is_blamed && job.life == Life::Open;
+                require(
+                    !is_due || step.state == StepState::Open,
+                    "a parent needs a second retry",
+                    job,
+                )?;
+                world.counters().add_many(Count::RetryContinued, is_due.into());
+            } else if self.format >= FLOWS_FORMAT && join.ends.is_some() && !is_blamed {
+                join.due_retry.get_or_insert(retry);
             }
             if let Some(ends) = join.ends.take_if(|_| step.state == StepState::Open) {
                 require(may, "a retry opens a join that must stay complete", job)?;
@@ -108,6 +130,9 @@ impl Steps {
             let join = &mut self.joins[*place];
             (join.parent, join.reopened_at, join.is_inherited) = (new, self.batches, true);
             join.renews = join.is_listed && join.ends.is_none();
+            if join.ends.is_some() {
+                join.due_retry = Some(Retry::OfDead);
+            }
         }
     }
 }

@@ -4,8 +4,8 @@
 //! so each start has a place in the log, at which it is checked.
 
 use wiber_protocol::{
-    job::FLOWS_FORMAT,
-    job_op::{JobOp, JobOutcome, serial_at},
+    job::{FLOWS_FORMAT, Stepped},
+    job_op::{JobOp, JobOutcome, StepOp, serial_at},
     record::Record,
     rpc::PublishOutcome,
     settings::{GroupChanges, GroupPolicy, Order},
@@ -235,14 +235,30 @@ impl Steps {
         )
     }
 
+    /// Checks that a unique job does not sleep while its handler still runs. Returns whether the job stays with its worker.
+    pub(super) fn check_stay(
+        &self,
+        world: &World,
+        job: &Job,
+        op: &StepOp,
+        answer: Option<Stepped>,
+    ) -> Result<bool, String> {
+        let (stays, must) = (answer == Some(Stepped::Leaving), op.stays && job.name.is_some());
+        let may = must || (op.stays && self.rules[job.queue].has_had_order);
+        require(
+            !must || answer != Some(Stepped::Sleeping),
+            "a unique job sleeps while its handler runs",
+            job,
+        )?;
+        require(may || !stays, "a job stays awake without a reason", job)?;
+        world.counters().add_many(Count::SleepPostponed, stays.into());
+        Ok(stays)
+    }
+
     /// Checks a dead job whose retry was skipped because of its unique name.
     fn check_skipped(&self, job: &Job) -> Result<(), String> {
-        let waits = |other: &Job| {
-            self.is_surely_open(other)
-                && other.offset.is_some()
-                && job.shares_name(other)
-                && job.shares_key(other)
-        };
+        let waits =
+            |other: &Job| self.is_surely_open(other) && job.shares_name(other) && job.shares_key(other);
         let is_trapped = self.format >= FLOWS_FORMAT && self.parks(job) && self.jobs.iter().any(waits);
         require(
             !is_trapped,

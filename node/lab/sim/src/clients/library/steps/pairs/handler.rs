@@ -102,7 +102,10 @@ impl Meeting {
                 is_detached: false,
             };
             let step = Step::join(JOIN, piece, ids.map(|id| self.job(id).to(self.queue)));
-            let may_refuse = self.is_ordered() || self.has(Feature::Unique) || self.has(Feature::Replace);
+            let may_refuse = self.is_ordered()
+                || self.limits_versions()
+                || self.has(Feature::Unique)
+                || self.has(Feature::Replace);
             match Box::pin(run.group.step(run.receipt, &step)).await {
                 Err(WorkError::Refused(WorkRefusal::StepRefused, _)) if may_refuse => {
                     program.world().count(Count::ChildRefused);

@@ -1,0 +1,170 @@
+//! Compares the jobs and their counts with the reference's group after each entry.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::jobs::JobState::{self, Cancelled, Dead, Lost, Retrying, Running, Waiting};
+use wiber_state::Consumer;
+
+use super::{super::Records, GONE, Job, Jobs, OPEN, States, Step, is_stored};
+use crate::count::Count;
+
+impl Jobs {
+    /// Gives a fate to the jobs whose records the entry has purged or `lost`. A group follows the cluster's retention with a
+    /// later entry, and before log format 4 only when the job is due.
+    pub(in super::super) fn follow_deletions(
+        &mut self,
+        step: Step<'_>,
+        records: &Records,
+        lost: &[u64],
+        is_cut: bool,
+    ) {
+        let is_late = is_cut || self.counts.is_empty();
+        let fate: States = match (records.purged.is_empty(), records.at_risk.is_empty()) {
+            (true, _) if !is_late => &[Lost],
+            (false, true) if !is_late => &[Cancelled],
+            _ => GONE,
+        };
+        for offset in records.purged.iter().chain(lost) {
+            if let Some(job) = self
+                .all
+                .get_mut(offset)
+                .filter(|job| job.is_open() && job.letter.is_none())
+            {
+                job.fate = Some((fate, is_late));
+                step.world.count(match fate {
+                    _ if job.hold.is_some() => Count::RunningJobDeleted,
+                    [Cancelled] => Count::JobPurged,
+                    _ => Count::JobLost,
+                });
+            }
+        }
+    }
+
+    /// Checks the group after an entry. `keeps_letters` says whether its topic has `retention: done`.
+    pub(in super::super) fn audit(&mut self, step: Step<'_>, records: &Records, keeps_letters: bool) {
+        let Some(group) = step.state.consumers.get(&self.key) else {
+            return step.world.fail(format!("{:?} has vanished", self.key));
+        };
+        self.deliver(step, group, group.members(), records);
+        let (pending, dead): (BTreeMap<_, _>, _) = (group.open_records().collect(), self.key.dead_topic());
+        let (mut faults, mut running) = (Vec::new(), Vec::new());
+        for (&offset, job) in &mut self.all {
+            match job.hold {
+                Some(hold) if group.held_by(hold.token, offset) == Some(job.receipt) => {
+                    // Jobs that began before the order may go on side by side.
+                    let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
+                        *key == job.key && (*is_in_order || hold.is_in_order)
+                    };
+                    if job.key.is_some() && running.iter().any(is_rival) {
+                        faults.push((offset, "runs beside a job of its key"));
+                    }
+                    running.push((job.key.clone(), hold.is_in_order));
+                }
+                Some(hold) if hold.is_overdue => job.release(false),
+                Some(_) => faults.push((offset, "is taken from its worker")),
+                None => {}
+            }
+            if let Some((fate, is_late)) = job.fate
+                && !(pending.contains_key(&offset) && (is_late || job.states.contains(&Running)))
+            {
+                job.end(fate);
+            }
+            if let Some(letter) = job.letter
+                && (job.is_open() || job.states == [Dead])
+                && !is_stored(step.state, &dead, letter)
+            {
+                faults
+                    .extend((keeps_letters || job.is_open()).then_some((offset, "has lost its dead letter")));
+                job.end(&[Lost]);
+            }
+        }
+        if let Some((offset, fault)) = faults.first() {
+            self.fail(step.world, *offset, fault);
+        }
+        self.queue_retries();
+        if step.state.log_format() >= 4 {
+            self.check_counts(step, group);
+            self.check_lanes(step, group, records);
+        } else {
+            let ended = self
+                .all
+                .values_mut()
+                .filter(|job| !job.is_open() && job.states != [Dead]);
+            ended.for_each(|job| job.states = &[]);
+        }
+    }
+
+    /// When the order is turned on, a retrying job may come to wait for its key: behind an older job, or behind a running one.
+    fn queue_retries(&mut self) {
+        let is_behind = |offset: u64, key: &Option<String>| {
+            let mut others = self
+                .all
+                .iter()
+                .filter(|(at, other)| **at != offset && other.key == *key);
+            others.any(|(at, other)| {
+                other.hold.is_some() || (*at < offset && (other.is_open() || other.states == [Dead]))
+            })
+        };
+        let retrying = self
+            .all
+            .iter()
+            .filter(|(_, job)| self.has_had_order && job.key.is_some() && job.states.contains(&Retrying));
+        let queued: Vec<_> = retrying
+            .filter(|(offset, job)| is_behind(**offset, &job.key))
+            .map(|(offset, _)| *offset)
+            .collect();
+        for offset in queued {
+            let job = self.all.entry(offset).or_default();
+            job.states = if job.states.contains(&Running) {
+                OPEN
+            } else {
+                &[Waiting, Retrying]
+            };
+        }
+    }
+
+    fn check_counts(&mut self, Step { world, state }: Step<'_>, group: &Consumer) {
+        let (key, counts) = (
+            &self.key,
+            group.counts(&self.key, &state.topics, state.clock_ms, None),
+        );
+        let (mut bounds, mut all) = ([(0, 0); 7], 0);
+        for Job { states, .. } in self.all.values() {
+            all += u64::from(!states.is_empty());
+            for state in *states {
+                let (least, most) = &mut bounds[*state as usize];
+                (*least, *most) = (*least + u64::from(states.len() == 1), *most + 1);
+            }
+        }
+        world.count(Count::StatesAddUp);
+        let sum: u64 = counts.by_state().map(|(_, count)| count).sum();
+        let fits =
+            |((_, count), (least, most)): ((JobState, u64), (u64, u64))| (least..=most).contains(&count);
+        if !(sum..=sum + self.unsure).contains(&all) || !counts.by_state().zip(bounds).all(fits) {
+            world.fail(format!(
+                "{key:?} counts {counts:?}, but by the log it has {all} jobs, in these ranges: {bounds:?}"
+            ));
+        }
+        if self.counts.values().next_back() == Some(&counts) {
+            return;
+        }
+        self.counts.insert(state.applied.map_or(0, |at| at.index), counts);
+        let mut listed = Vec::new();
+        group.list_jobs(
+            key,
+            &state.topics,
+            state.clock_ms,
+            (None, 1..=u64::MAX - 1, usize::MAX),
+            &mut listed,
+        );
+        let listed: BTreeMap<_, _> = listed.iter().map(|job| (job.offset, job.state)).collect();
+        // Jobs that have ended are listed only as far as the group remembers them.
+        let is_right = |(offset, job): &(&u64, &Job)| match listed.get(offset) {
+            Some(state) if *state <= Dead || job.is_open() => job.states.contains(state),
+            _ => !job.is_open(),
+        };
+        if let Some((offset, _)) = self.all.iter().find(|job| !is_right(job)) {
+            self.fail(world, *offset, &format!("is listed as {:?}", listed.get(offset)));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks that children never delete their parent, that a join ends with its last child, and that a full disk drops the
+//! result of a child last.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    job::FLOWS_FORMAT,
+    job_op::{JobOutcome, StepAction, StepOp, StepRefusal, serial_at},
+    jobs::HEADER_RESULT_ERROR,
+    record::Record,
+    rpc::PublishOutcome,
+};
+use wiber_state::State;
+
+use super::{Job, Life, Steps, require};
+use crate::{
+    count::Count,
+    world::{World, oracle::Oracle},
+};
+
+/// The time for which the manual lets the result of a child wait for room, while other results make way.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+impl Oracle {
+    pub(crate) fn note_filling_disks(&self) {
+        self.0.lock().steps.filled_at = Some(Instant::now());
+    }
+}
+
+impl Steps {
+    /// Checks that the first piece of a join is refused exactly if `keep_per_key` has no room for both parent and children.
+    pub(super) fn check_displacement(
+        &self,
+        world: &World,
+        parent: &Job,
+        op: &StepOp,
+        (records, outcomes): (&[Record], &[PublishOutcome]),
+    ) -> Result<(), String> {
+        let is_first = matches!(op.action, StepAction::Join(_)) && !parent.joins.contains_key(&op.name);
+        let rivals = records[1..]
+            .iter()
+            .filter(|child| child.extras().key == parent.key)
+            .count() as u64;
+        let keep = self.keep_per_key.get(parent.queue).copied().flatten();
+        let displaces = is_first && keep.is_some_and(|keep| rivals >= keep);
+        match outcomes[0] {
+            PublishOutcome::Job(JobOutcome::StepRefused(StepRefusal::ChildReplacesParent)) => {
+                world.count(Count::DisplacementRefused);
+                require(
+                    displaces,
+                    "children that fit beside their parent are refused",
+                    parent,
+                )
+            }
+            PublishOutcome::Job(JobOutcome::Stepped(_)) => {
+                require(!displaces, "children displace their parent", parent)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the time of a join that its parent has just passed for the first time, if all its children are done.
+    pub(super) fn check_join_time(&self, parent: &Job, name: &str, state: &State) -> Result<(), String> {
+        let is_late = || {
+            let join = &self.joins[*parent.joins.get(name)?];
+            let is_plain = join.format >= FLOWS_FORMAT && join.former.is_empty() && !join.is_inherited;
+            join.ends.as_ref().filter(|ends| is_plain && !ends.is_empty())?;
+            let steps = state.steps(parent.queue, serial_at(parent.offset?));
+            let (step, _) = steps.iter().find(|(step, _)| step.name == name)?;
+            let last_ms = join.children.iter().try_fold(step.started_ms, |last_ms, child| {
+                let child =
+                    Some(&self.jobs[*child]).filter(|child| child.life == Life::Done && !child.is_purged)?;
+                let view = state.job_at(child.queue, serial_at(child.offset?), state.clock_ms)?;
+                Some(last_ms.max(view.record.ended_ms?))
+            })?;
+            Some(step.ended_ms? > last_ms)
+        };
+        require(
+            is_late() != Some(true),
+            "a join ends after its last child",
+            parent,
+        )
+    }
+
+    pub(super) fn check_dropped_result(&self, world: &World, at: usize, note: &Record) {
+        let child = &self.jobs[at];
+        if note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR)
+            && self.parent_of(child).is_some()
+            && !self.may_have_gone(child)
+            && self.filled_at.is_some_and(|at| at.elapsed() < PATIENCE)
+        {
+            world.fail(format!(
+                "a full disk drops the result of a child before other results have made way: {} in {}",
+                child.id, child.queue
+            ));
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Passes a unique name from job to job.
+//!
+//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is stored
+//! as a delayed message without a due time. It gets that time when the first job has ended and left its worker. So the
+//! delivery engine knows nothing of unique names. `is_name_taken` has the one exception.
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    job::FLOWS_FORMAT,
+    jobs::{JobState, QUEUE_GROUP},
+};
+
+use crate::{
+    State,
+    delayed::Due,
+    jobs::{Card, Slot},
+    mutant::{self, Mutant},
+};
+
+impl State {
+    /// Returns the open jobs that hold the unique name `name`. Asks the queue's group whether each job is still open,
+    /// because the card of a deleted job may not be updated yet.
+    pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
+        let is_open = move |slot: &Slot| {
+            slot.offset()
+                .is_none_or(|offset| self.open_job(number, offset, self.clock_ms).is_some())
+        };
+        let slots = self.jobs.cards.claiming(name).filter(is_open);
+        slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
+    }
+
+    /// Returns whether a redrive skips the dead job at `offset`, because another job now holds its unique name.
+    pub fn skips_redrive(&self, queue: &str, offset: u64) -> bool {
+        self.jobs
+            .number_of(queue)
+            .is_some_and(|number| self.is_name_taken(number, Slot::Offset(offset)))
+    }
+
+    /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
+    ///
+    /// A job that waits for the key which the dead job has parked does not count. The two jobs would otherwise wait for
+    /// each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
+    /// The key of a delayed job is unknown, so that job becomes the successor, unless it has a successor of its own.
+    pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
+        let Some(name) = self.name_of_dead(number, slot) else {
+            return false;
+        };
+        let shares = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::ParkedJobLosesName);
+        let group = self.consumers.get(&self.key_of(number)).filter(|_| shares);
+        let parked = group.and_then(|group| group.locked_by(slot.number()));
+        let mut delayed = 0;
+        self.claimants(number, name).any(|(other, card)| {
+            delayed += usize::from(other.offset().is_none());
+            let key = || self.key_of_job(self.jobs.register(number), other.offset()?, || card.letter);
+            parked.is_none() || delayed > 1 || (other.offset().is_some() && key() != parked)
+        })
+    }
+
+    pub(super) fn name_of_dead(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
+        let card = self.jobs.cards.get(number, slot)?;
+        card.claim
+            .filter(|_| card.state() == Some(JobState::Dead))
+            .map(|claim| claim.name)
+    }
+
+    /// Releases the held successor for the unique name `name`, if no other job holds that name any more.
+    pub(super) fn pass_name_on(&mut self, number: u64, name: (u64, u64)) {
+        let claimants: Vec<_> = self.claimants(number, name).collect();
+        if let [(slot, card)] = &claimants[..]
+            && card.is_held()
+            && !mutant::is_broken(Mutant::SuccessorNeverDue)
+        {
+            self.stop_holding(number, *slot);
+        }
+    }
+
+    pub(super) fn stop_holding(&mut self, number: u64, slot: Slot) {
+        let mut due = None;
+        let card = self.jobs.cards.edit(number, slot, |card| {
+            due = card.claim.as_mut().and_then(|claim| claim.held.take());
+        });
+        let queue = &self.jobs.register(number).queue;
+        if let Some((card, due)) = card.zip(due)
+            && self
+                .delayed
+                .get(queue, &card.id)
+                .is_some_and(|waiting| waiting.due == Due::NEVER)
+        {
+            self.delayed.set_due(queue, &card.id, due);
+        }
+    }
+
+    /// Makes the delayed job with the unique name `name` wait for a retried job, which has taken the name back.
+    pub(super) fn hold_successor(&mut self, number: u64, name: (u64, u64)) {
+        let queue = self.jobs.register(number).queue.clone();
+        let successor = self
+            .claimants(number, name)
+            .find(|(slot, card)| slot.offset().is_none() && !card.is_held());
+        let Some((slot, card)) = successor else { return };
+        let held = self.delayed.get(&queue, &card.id).map(|waiting| waiting.due);
+        self.delayed.set_due(&queue, &card.id, Due::NEVER);
+        self.jobs.cards.edit(number, slot, |card| {
+            if let Some(claim) = &mut card.claim {
+                claim.held = held;
+            }
+        });
+    }
+
+    /// Returns whether `op` would move a queue while a handler relies on its unique name. A move forgets all deliveries.
+    pub(in crate::apply) fn frees_running_name(&self, topic: &str, op: &GroupOp) -> bool {
+        let moves_queue = matches!(op.action, GroupAction::Seek { .. }) && op.group == QUEUE_GROUP;
+        let has_names = |number| {
+            let group = self.consumers.get(&self.key_of(number));
+            let claim = |offset| self.jobs.cards.get(number, Slot::Offset(offset))?.claim;
+            group.is_some_and(|group| group.at_workers().any(|offset| claim(offset).is_some()))
+        };
+        moves_queue && self.format.at_least(FLOWS_FORMAT) && self.jobs.number_of(topic).is_some_and(has_names)
+    }
+}
