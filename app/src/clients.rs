@@ -2,6 +2,7 @@
 
 mod request;
 mod tail;
+mod users;
 
 use leptos::prelude::*;
 use leptos_meta::Title;
@@ -171,6 +172,7 @@ pub fn ClientsPage() -> impl IntoView {
             {crate::ui::addresses::addresses()}
         </div>
         {stale_note(loaded.error, memo(move || loaded.value.read().is_some()))}
+        {users::users(memo(move || reports.read()[1].app_users.clone()))}
         {tools}
         {section("", "Connections", "Users of HTTP and of this page appear as connections of the gateway.".into_any(), connections)}
     }

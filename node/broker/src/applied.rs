@@ -1,6 +1,7 @@
 //! What a node keeps in memory as it applies entries, apart from the replicated state: wake-ups for waiting tasks, and
 //! caches.
 
+pub(crate) mod conversation_news;
 pub(crate) mod deliveries;
 pub(crate) mod job_signals;
 pub(crate) mod local_members;

@@ -97,6 +97,8 @@ pub struct Broker {
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
+    /// The relayed texts, each with a number for its session. The first listener creates the channel.
+    pub(crate) relay: std::sync::OnceLock<tokio::sync::broadcast::Sender<(usize, String)>>,
     pub audit: Arc<Audit>,
     /// The last result of [`Self::watch_groups`].
     pub(crate) troubles: Mutex<Arc<Findings>>,

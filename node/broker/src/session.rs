@@ -17,6 +17,7 @@ mod listing;
 mod overview;
 mod reading;
 mod records;
+mod relay;
 mod report;
 mod restoring;
 mod revoking;
@@ -36,11 +37,12 @@ use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits}
 pub use self::{
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
-    conversations::{ConversationWatch, MarkError},
+    conversations::{ConversationWatch, NotStored},
     following::Following,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
     records::JobWaits,
+    relay::RelayListener,
     report::Report,
     restoring::RestoreError,
     revoking::RevokeError,

@@ -14,6 +14,7 @@ use wiber_net::tls::{Credentials, CredentialsError, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 
 use self::authority::Authority;
+pub(crate) use self::files::write_random;
 use crate::{
     exit::usage,
     exit_codes,

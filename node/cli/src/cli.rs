@@ -30,8 +30,10 @@ use crate::{
     status::StatusOptions,
     sub::SubOptions,
     switch_format::SwitchFormatOptions,
+    token::TokenOptions,
     topics::{TopicsOptions, cancel::CancelOptions},
     up::UpOptions,
+    users::UsersOptions,
     work::WorkOptions,
 };
 
@@ -65,6 +67,10 @@ pub(crate) enum Command {
     History(HistoryOptions),
     /// Send and read direct messages, or list a person's conversations
     Dm(DmOptions),
+    /// Print a token with which a user of an application connects
+    Token(TokenOptions),
+    /// Remove a user of an application, or erase that user's conversations
+    Users(UsersOptions),
     /// Print a topic or a pattern of topics as JSON lines, with their settings
     Export(ExportOptions),
     /// Store the output of `wiber export`, or copy the streams of a NATS server

@@ -1,9 +1,10 @@
 //! `wiber dm`: direct messages between two people.
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use wiber_client::{Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadFrom};
+use wiber_client::{
+    Client, Consistency, Conversation, ConversationQuery, DirectMessage, Read, ReadError, ReadFrom,
+};
 use wiber_protocol::conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of};
 
 use crate::{
@@ -78,7 +79,7 @@ struct Pair {
     other: String,
 }
 
-fn person(name: &str) -> Result<String, String> {
+pub(crate) fn person(name: &str) -> Result<String, String> {
     check_person(name).map_err(topic::in_words)?;
     Ok(name.to_owned())
 }
@@ -153,12 +154,23 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
                     client
                         .mark_read(&topic, &pair.person, offset)
                         .await
-                        .context("the messages were not marked as read")?;
+                        .map_err(not_marked)?;
                 }
                 Ok(())
             }
         }
     })
+}
+
+fn not_marked(error: ReadError) -> anyhow::Error {
+    let reason = match error {
+        ReadError::Unavailable(reasons) => reasons,
+        error => error.to_string(),
+    };
+    let reason = reason
+        .trim_start_matches("ERR ")
+        .trim_start_matches("not_marked ");
+    anyhow::anyhow!("the messages were not marked as read: {reason}")
 }
 
 async fn send(client: &Client, message: DirectMessage, id: &str, json: bool) -> anyhow::Result<()> {

@@ -46,10 +46,12 @@ mod settings;
 mod status;
 mod sub;
 mod switch_format;
+mod token;
 mod topic;
 mod topics;
 mod units;
 mod up;
+mod users;
 mod watch;
 mod when;
 mod work;
@@ -74,6 +76,8 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Sub(options) => sub::run(&options),
         cli::Command::History(options) => history::run(&options),
         cli::Command::Dm(options) => dm::run(&options),
+        cli::Command::Token(options) => token::run(&options),
+        cli::Command::Users(options) => users::run(&options),
         cli::Command::Status(options) => status::run(&options),
         cli::Command::Topics(options) => topics::run(&options),
         cli::Command::Jobs(options) => jobs::run(&options),

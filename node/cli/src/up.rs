@@ -11,7 +11,7 @@ mod temporary;
 
 use std::{
     ffi::OsString,
-    path::{PathBuf, absolute},
+    path::{Path, PathBuf, absolute},
     process::ExitCode,
 };
 
@@ -80,6 +80,12 @@ struct GatewayArgs {
     /// The private key of the certificate (PEM)
     #[arg(long, value_name = "FILE")]
     tls_key: Option<OsString>,
+    /// Open this port for the users of an application; 0 takes any free one
+    #[arg(long, value_name = "PORT")]
+    app_port: Option<u16>,
+    /// The secrets that sign the users' tokens [default: app.secret in the data folder, which is made if it is missing]
+    #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
+    app_secret_file: Option<PathBuf>,
     /// The format of the logs: text or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<OsString>,
@@ -92,7 +98,17 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    fn words(&self) -> Vec<OsString> {
+    /// Returns the file of secrets, if the port for users is wanted. Makes the default file if it is missing.
+    fn app_secret(&self, data_root: &Path) -> anyhow::Result<Option<PathBuf>> {
+        let file = || {
+            self.app_secret_file
+                .clone()
+                .map_or_else(|| crate::token::ensure_secret(data_root), Ok)
+        };
+        self.app_port.map(|_| file()).transpose()
+    }
+
+    fn words(&self, data_root: &Path) -> anyhow::Result<Vec<OsString>> {
         let mut words = Vec::new();
         for (option, value) in [
             ("--bind", &self.bind),
@@ -100,12 +116,14 @@ impl GatewayArgs {
             ("--tls-cert", &self.tls_cert),
             ("--tls-key", &self.tls_key),
             ("--log-format", &self.log_format),
+            ("--app-port", &self.app_port.map(|port| port.to_string().into())),
+            ("--app-secret-file", &self.app_secret(data_root)?.map(Into::into)),
         ] {
             words.extend(value.iter().flat_map(|value| [option.into(), value.clone()]));
         }
         words.extend(self.allow_faults.then(|| "--allow-faults".into()));
         words.extend_from_slice(&self.more);
-        words
+        Ok(words)
     }
 }
 

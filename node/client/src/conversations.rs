@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use wiber_protocol::{
-    conversation::{ConversationPage, HEADER_SENDER, topic_of},
-    line::{ConversationCommand, ConversationQuery, ConversationReply, LineError, Reply},
+    conversation::{ConversationPage, HEADER_SENDER, Mark, topic_of},
+    line::{ConversationCommand, ConversationQuery, ConversationReply, LineError},
 };
 
 use crate::{
-    Client, Publish, PublishError, Published, ReadError, Refusal,
+    Client, Publish, PublishError, Published, ReadError,
     backoff::Backoff,
-    connection_error::ConnectionError,
-    dialer::Use,
+    gathered::Gather,
     link::Answer,
+    own_connection::{ask_node, judge},
     read::Judged,
     reasons::{Reason, Reasons},
-    refusal::is_from_old_node,
     wire::Wire,
 };
 
@@ -75,7 +74,7 @@ impl Client {
         let DirectMessage { from, topic, publish } = message;
         let published = self.send(publish).await?;
         if let Some(offset) = published.offset
-            && let Err(error) = Box::pin(self.mark_within(MARK_PATIENCE, topic, from, offset)).await
+            && let Ok(Err(error)) = timeout(MARK_PATIENCE, self.mark_read(topic, from, offset)).await
         {
             tracing::debug!("a message in {topic} is stored, but counts as unread for its sender: {error}");
         }
@@ -83,54 +82,25 @@ impl Client {
     }
 
     /// Notes that `person` has read the conversation `topic` up to `offset`, and returns where the marker stands. It never
-    /// moves back, nor past the end, so `u64::MAX` marks everything and a call can be repeated.
+    /// moves back, nor past the end, so `u64::MAX` marks everything and a call can be repeated. Concurrent calls share
+    /// one connection and one commit.
     pub async fn mark_read(&self, topic: &str, person: &str, offset: u64) -> Result<u64, ReadError> {
-        Box::pin(self.mark_within(self.inner.options.read_timeout, topic, person, offset)).await
-    }
-
-    async fn mark_within(
-        &self,
-        longest: Duration,
-        topic: &str,
-        person: &str,
-        offset: u64,
-    ) -> Result<u64, ReadError> {
-        let (inner, topic, person) = (&self.inner, topic.to_owned(), person.to_owned());
-        let line = ConversationCommand::Mark {
-            topic,
-            person,
-            offset,
-        }
-        .line()?;
-        let (mut node, mut backoff, mut reasons) = (inner.preferred(), inner.backoff(), Reasons::default());
-        let attempts = async {
-            let _turn = inner.mark_turns.acquire().await;
-            loop {
-                match self.ask_alone(node, &line).await? {
-                    Ok((ConversationReply::Marked(offset), _)) => return Ok(offset),
-                    Ok(_) => reasons.note(node, Reason::said("a list in place of a marker")),
-                    Err(reason) => reasons.note(node, reason),
-                }
-                if let Some(denial) = reasons.denial(inner.nodes.count()) {
-                    return Err(ReadError::Rejected(denial));
-                }
-                node = inner.after(node);
-                sleep(backoff.next()).await;
-            }
-        };
-        let marked = timeout_at(Instant::now() + longest, attempts).await;
-        marked.unwrap_or_else(|_| {
-            Err(ReadError::Unavailable(format!(
-                "the read marker was not confirmed in time; {}",
-                inner.in_words(&reasons)
-            )))
-        })
+        let (topic, person) = (topic.to_owned(), person.to_owned());
+        Box::pin(self.inner.marks.ask(
+            &self.inner,
+            Mark {
+                topic,
+                person,
+                offset,
+            },
+        ))
+        .await
     }
 
     /// Returns one page of a person's conversations, newest first, with their last messages and unread counts.
     pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
         let line = ConversationCommand::List(query.clone()).line()?.into();
-        let judge = |Answer { reply, .. }| Ok(judge(&reply)?.and_then(page_of));
+        let judge = |Answer { reply, .. }| judge(&reply, page_of);
         self.inner.ask_in_turn(&line, query.consistency, judge).await
     }
 
@@ -166,18 +136,8 @@ impl Client {
     }
 
     /// Sends `line` on a connection of its own, where its wait delays no other command.
-    async fn ask_alone(&self, node: usize, line: &[u8]) -> Judged<(ConversationReply, Wire)> {
-        let asking = async {
-            let mut wire = Wire::connect(&self.inner, &self.inner.nodes.get(node), Use::Reads).await?;
-            wire.queue_line(line);
-            Ok::<_, ConnectionError>((wire.next().await?, wire))
-        };
-        Ok(match timeout(self.inner.options.attempt_timeout, asking).await {
-            Ok(Ok((line, wire))) => judge(&String::from_utf8_lossy(&line))?.map(|reply| (reply, wire)),
-            Ok(Err(error @ ConnectionError::Denied(_))) => Err(Reason::Said(error.to_string())),
-            Ok(Err(error)) => Err(Reason::Unreached(error.to_string())),
-            Err(_) => Err(Reason::no_answer_in_time()),
-        })
+    async fn ask_alone(&self, node: usize, line: &[u8]) -> Judged<(ConversationPage, Wire)> {
+        ask_node(&self.inner, node, None, line, page_of).await
     }
 }
 
@@ -202,7 +162,7 @@ impl ConversationWatch {
                 Some(wire) => tokio::select! {
                     biased;
                     line = wire.next() => match line {
-                        Ok(line) => judge(&String::from_utf8_lossy(&line))?,
+                        Ok(line) => judge(&String::from_utf8_lossy(&line), page_of)?,
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
                     reason = Box::pin(self.client.await_outdated(self.node, &self.probe)) => Err(reason),
@@ -214,7 +174,7 @@ impl ConversationWatch {
                         reply
                     }),
             };
-            match reply.and_then(page_of) {
+            match reply {
                 Ok(page) => {
                     self.backoff = inner.backoff();
                     return Ok(page);
@@ -228,20 +188,24 @@ impl ConversationWatch {
     }
 }
 
-fn page_of(reply: ConversationReply) -> Result<ConversationPage, Reason> {
-    match reply {
-        ConversationReply::Page(page) | ConversationReply::Changed(page) => Ok(page),
-        ConversationReply::Marked(_) => Err(Reason::said("a marker in place of a list")),
+fn page_of(line: &str) -> Option<ConversationPage> {
+    match ConversationReply::parse(line)? {
+        ConversationReply::Page(page) | ConversationReply::Changed(page) => Some(page),
+        ConversationReply::Marked(_) => None,
     }
 }
 
-fn judge(line: &str) -> Judged<ConversationReply> {
-    match (ConversationReply::parse(line), Reply::parse(line)) {
-        (Some(reply), _) => Ok(Ok(reply)),
-        _ if is_from_old_node(line) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
-        (_, Some(Reply::Refused { text })) if !text.starts_with("cannot_read") => {
-            Err(ReadError::Rejected(line.to_owned()))
+impl Gather for Mark {
+    type Answer = u64;
+
+    fn line(requests: &[Self]) -> Result<Vec<u8>, LineError> {
+        ConversationCommand::Mark(requests.to_vec()).line()
+    }
+
+    fn answers(line: &str) -> Option<Vec<u64>> {
+        match ConversationReply::parse(line)? {
+            ConversationReply::Marked(offsets) => Some(offsets),
+            _ => None,
         }
-        _ => Ok(Err(Reason::said(line))),
     }
 }

@@ -48,6 +48,7 @@ mod connection_error;
 mod conversations;
 mod detailed;
 mod dialer;
+mod gathered;
 mod group;
 mod keys;
 mod link;
@@ -60,12 +61,15 @@ mod options;
 mod ordered;
 mod origin;
 mod outside;
+mod own_connection;
+mod people;
 mod publish;
 mod queue_schedules;
 mod read;
 mod read_all;
 mod reasons;
 mod refusal;
+mod relay;
 mod request;
 mod revoke;
 mod schedules;
@@ -74,6 +78,9 @@ mod secure;
 mod sender;
 mod spare;
 mod subscribe;
+// For the gateway. It may change with any release.
+#[doc(hidden)]
+pub mod tails;
 mod topic_change;
 mod wire;
 
@@ -115,6 +122,8 @@ pub use wiber_protocol::{
 #[cfg(feature = "tls")]
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
+#[doc(hidden)]
+pub use crate::relay::Relay;
 use crate::{
     backoff::Backoff, dialer::Dialer, group::job::Waits, nodes::Nodes, outside::Machine, request::Inbox,
 };
@@ -136,6 +145,7 @@ pub use crate::{
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     origin::Restart,
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
+    people::{NewsFeed, UserError},
     publish::{DEFAULT_PUBLISH_DEADLINE, NewJob, Publish, PublishError, Published},
     queue_schedules::QueueSchedules,
     read::{Read, ReadError, ReadFrom, ReadPage},
@@ -152,8 +162,6 @@ pub use crate::{
 const MAX_BEGINNING_PULLS: usize = 256;
 /// So many reads of jobs have room of a meter at once. The others wait, so that other reads find room while these lack a majority.
 const MAX_METERED_JOB_READS: usize = 16;
-/// Maximum number of read markers that are moved at once, each on a connection of its own. The others wait.
-const MAX_MARKS: usize = 64;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
 /// and all subscriptions and group members have ended.
@@ -190,8 +198,10 @@ struct Inner {
     job_read_turns: tokio::sync::Semaphore,
     /// The turn of the wait for a result that asks for its job's state.
     fate_turn: tokio::sync::Semaphore,
-    /// The turns of the read markers.
-    mark_turns: tokio::sync::Semaphore,
+    marks: gathered::Gathered<wiber_protocol::conversation::Mark>,
+    removals: gathered::Gathered<people::RemovalOf>,
+    /// The runtime of the client's tasks.
+    runtime: tokio::runtime::Handle,
 }
 
 impl Client {
@@ -227,7 +237,9 @@ impl Client {
                 pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
                 job_read_turns: tokio::sync::Semaphore::new(MAX_METERED_JOB_READS),
                 fate_turn: tokio::sync::Semaphore::new(1),
-                mark_turns: tokio::sync::Semaphore::new(MAX_MARKS),
+                marks: gathered::Gathered::new(),
+                removals: gathered::Gathered::new(),
+                runtime: tokio::runtime::Handle::current(),
             }),
             inbox: Arc::default(),
             waits: Arc::default(),

@@ -55,4 +55,7 @@ pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }
 
-pub use self::{line::conversation, stream_op::import};
+pub use self::{
+    line::{conversation, people},
+    stream_op::import,
+};

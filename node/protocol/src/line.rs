@@ -27,6 +27,7 @@ mod splitter;
 mod topic_details;
 mod work_reply;
 
+pub use command::people;
 pub use command::{
     Command, CommandError, KeySubscribeCommand, Keys, LineError, Membership, PublishCommand, PublishError,
     PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,

@@ -4,6 +4,7 @@ mod conversations;
 mod follow;
 mod groups;
 mod jobs;
+mod people;
 mod publishes;
 mod reads;
 mod records;
@@ -26,6 +27,7 @@ use wiber_protocol::{
         ReadCommand, Reply, ScheduleCommand, TopicDetails, WorkReply,
     },
     pattern::Pattern,
+    people::PeopleCommand,
     revocation::ConnectionName,
 };
 
@@ -60,6 +62,7 @@ pub(super) enum Step {
     /// A pull that was submitted behind an answer, and its wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
+    People(Box<PeopleCommand>),
     Jobs(Box<JobsCommand>),
     Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
@@ -236,6 +239,7 @@ impl Responder<'_> {
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(Step::Conversation(command)) => Box::pin(self.conversation(*command)).await?,
+                Some(Step::People(command)) => Box::pin(self.people(*command)).await?,
                 Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
                 Some(Step::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,

@@ -45,6 +45,8 @@ pub enum Invariant {
     Sweeps,
     #[error("a topic that is being restored is in use, or hidden cards belong to no restore")]
     Restores,
+    #[error("a read marker has outlived its conversation")]
+    Markers,
     #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]
     Chunks,
     #[error("the index segments have a gap, or differ from the jobs that save them")]

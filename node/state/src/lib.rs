@@ -324,6 +324,7 @@ impl State {
         self.schedules.check()?;
         self.sweeps.check()?;
         self.check_restores()?;
+        self.check_markers()?;
         // Check the chunks against `cut` only after the log entry that ordered the cut has been applied. A state loaded
         // from a snapshot already has `cut` set before it applies that entry.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();

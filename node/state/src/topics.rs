@@ -13,7 +13,7 @@ use std::{
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
     codec::put_bytes, conversation::MARKERS_TOPIC, job_op::NOTES_TOPIC, pattern::Pattern,
-    settings::TopicPolicy, status::STATUS_TOPICS, topic_op::CONVERSATION_PREFIX,
+    people::REMOVALS_TOPIC, settings::TopicPolicy, status::STATUS_TOPICS, topic_op::CONVERSATION_PREFIX,
 };
 
 use crate::{
@@ -31,7 +31,7 @@ pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// Returns whether a topic is one of Wiber's own, which no listing and no pattern shows.
 pub fn is_hidden(topic: &str) -> bool {
-    topic == NOTES_TOPIC || topic == MARKERS_TOPIC
+    topic == NOTES_TOPIC || topic == MARKERS_TOPIC || topic == REMOVALS_TOPIC
 }
 
 /// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
@@ -218,10 +218,11 @@ impl Topics {
 
     /// Returns the number of topics that a listing shows.
     pub fn listed(&self) -> usize {
-        self.len() - usize::from(self.existing(MARKERS_TOPIC).is_some())
+        let hidden = [MARKERS_TOPIC, REMOVALS_TOPIC].map(|name| self.existing(name));
+        self.len() - hidden.iter().flatten().count()
     }
 
-    /// Returns the number of topics that count towards the cluster's limit. To `apply`, that of the read markers is one of them.
+    /// Returns the number of topics that count towards the cluster's limit. To `apply`, those of the read markers and the removed users count.
     pub fn len(&self) -> usize {
         self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }

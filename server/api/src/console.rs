@@ -9,6 +9,27 @@ pub struct ClusterClients {
     pub nodes: Vec<NodeClients>,
     /// The running nodes that gave no list.
     pub unknown: Vec<String>,
+    /// Only present if this gateway has a port for an application's users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_users: Option<AppUsers>,
+}
+
+/// The users of an application on one gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AppUsers {
+    pub users: u64,
+    pub sockets: u64,
+    pub subscriptions: u64,
+    /// The refusals since the gateway started. The most frequent cause comes first.
+    pub refusals: Vec<RefusalCount>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RefusalCount {
+    pub cause: String,
+    pub count: u64,
 }
 
 /// Up to an hour of one figure.

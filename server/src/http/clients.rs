@@ -6,7 +6,10 @@ use axum::{Json, extract::State, http::StatusCode};
 use futures_util::future::join_all;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use wiber_api::{console::ClusterClients, service::ServiceError};
+use wiber_api::{
+    console::{AppUsers, ClusterClients, RefusalCount},
+    service::ServiceError,
+};
 use wiber_net::admin::{self, AdminRequest};
 use wiber_protocol::{
     clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail},
@@ -15,6 +18,7 @@ use wiber_protocol::{
 
 use super::body::JsonBody;
 use crate::{
+    app_figures::AppFigures,
     node_login::unanswered,
     openapi::{Routes, Section},
     own_cluster::members_from_leader,
@@ -83,7 +87,24 @@ async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json
             Err(_) => all.unknown.push(node.id),
         }
     }
+    all.app_users = gateway.app_figures.as_deref().map(app_users);
     Json(all)
+}
+
+fn app_users(figures: &AppFigures) -> AppUsers {
+    let mut refusals = figures.refusals();
+    refusals.retain(|(_, count)| *count > 0);
+    refusals.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let counted = |(cause, count): (&str, u64)| RefusalCount {
+        cause: cause.to_owned(),
+        count,
+    };
+    AppUsers {
+        users: figures.users() as u64,
+        sockets: figures.sockets() as u64,
+        subscriptions: figures.subscriptions() as u64,
+        refusals: refusals.into_iter().map(counted).collect(),
+    }
 }
 
 /// Asks a node with a NATS port, or else the leader.

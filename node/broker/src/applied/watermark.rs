@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use wiber_protocol::{
-    conversation::{MARKERS_TOPIC, people_of},
+    conversation::{MARKERS_TOPIC, marked_side, people_of},
     jobs::QUEUE_GROUP,
     record::Record,
     rpc::PublishOutcome,
@@ -16,6 +16,7 @@ use wiber_protocol::{
 use wiber_state::{Command, Key, State};
 
 use super::{
+    conversation_news::ConversationNews,
     job_signals::JobSignals,
     patterns::{PatternWatch, Patterns, Scope},
 };
@@ -32,6 +33,7 @@ pub(crate) struct Watermarks {
     topics: Mutex<Watched>,
     patterns: Arc<Mutex<Patterns>>,
     pub jobs: Arc<JobSignals>,
+    pub conversations: ConversationNews,
 }
 
 #[derive(Default)]
@@ -137,7 +139,7 @@ impl Watermarks {
             return;
         }
         let written = records.iter().map(|record| match &record.extras().key {
-            Some(key) if *record.topic == *MARKERS_TOPIC => key.split_once(' ').unwrap_or_default().1,
+            Some(key) if *record.topic == *MARKERS_TOPIC => marked_side(key).unwrap_or_default().0,
             _ => &record.topic,
         });
         for person in written
@@ -184,6 +186,7 @@ impl Watermarks {
     pub(crate) fn reset(&self, log_index: u64) {
         self.background_work.send_replace(None);
         self.jobs.wake_all();
+        self.conversations.reset(log_index);
         for sender in self.topics.lock().by_topic.values() {
             sender.send_modify(|_| {});
         }

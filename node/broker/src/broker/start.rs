@@ -149,6 +149,7 @@ impl Broker {
             coordinators: Arc::default(),
             consumers: super::consumers::Consumers::default(),
             atomic_batches: parking_lot::Mutex::default(),
+            relay: std::sync::OnceLock::new(),
             audit: Arc::default(),
             troubles: parking_lot::Mutex::default(),
             routes: Arc::default(),

@@ -195,6 +195,9 @@ impl StateMachine {
             self.watermarks
                 .touch_people(at.index, &batch.records, &mut applied.trimmed.iter());
             self.watermarks.touch_keys(&batch.records, &applied.outcomes);
+            (self.watermarks.conversations).note(at.index, &batch.records, &applied.outcomes);
+        } else {
+            self.watermarks.conversations.note(at.index, &[], &[]);
         }
         if matches!(change, Change::Upkeep(Upkeep::Erase)) {
             self.outlines.clear();

@@ -63,6 +63,14 @@ fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {
         .collect()
 }
 
+fn hidden_detail(topic: &str) -> Option<&'static str> {
+    match topic {
+        wiber_protocol::conversation::MARKERS_TOPIC => Some("stores how far a person has read"),
+        wiber_protocol::people::REMOVALS_TOPIC => Some("removes a user of an application"),
+        _ => None,
+    }
+}
+
 fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
     let mut summary = EntrySummary {
         index: entry.log_id.index,
@@ -80,9 +88,9 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
             summary.topic = first.as_ref().map(|record| record.topic.to_string());
             let detail = match first {
                 None => Some("advances the replicated clock".to_owned()),
-                Some(record) if *record.topic == *wiber_protocol::conversation::MARKERS_TOPIC => {
+                Some(record) if let Some(detail) = hidden_detail(&record.topic) => {
                     summary.topic = None;
-                    Some("stores how far a person has read".to_owned())
+                    Some(detail.to_owned())
                 }
                 Some(record) => match Command::of(&record) {
                     Command::Group(op) => Some(format!("updates the group {}", op.group)),

@@ -265,11 +265,12 @@ impl StatusBoard {
 
     fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
-        status.record_count = state.record_count.saturating_sub(
-            state
-                .topics
-                .high_watermark(wiber_protocol::conversation::MARKERS_TOPIC),
-        );
+        let hidden = [
+            wiber_protocol::conversation::MARKERS_TOPIC,
+            wiber_protocol::people::REMOVALS_TOPIC,
+        ];
+        let hidden = hidden.map(|name| state.topics.high_watermark(name));
+        status.record_count = state.record_count.saturating_sub(hidden.iter().sum());
         status.topic_count = state.topics.listed() as u64;
         status.topics = recent_topics(state);
         status.log_format = Some(state.log_format());

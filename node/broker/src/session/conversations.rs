@@ -1,6 +1,9 @@
 //! Lists and watches a person's conversations. A list has only the topics that the session's user may read.
 
+mod hidden;
 mod markers;
+mod news;
+mod removals;
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,13 +12,13 @@ use tokio::time::sleep;
 use wiber_protocol::{
     conversation::{
         Conversation, ConversationPage, HEADER_SENDER, LastMessage, MARKERS_TOPIC, MAX_CONVERSATIONS,
-        people_of, side_of, sorted_topic, split_sender,
+        marker_key, people_of, side_of, sorted_topic, split_sender,
     },
     line::{Consistency, ConversationQuery},
 };
 use wiber_state::{Committed, State};
 
-pub use self::markers::MarkError;
+pub use self::hidden::NotStored;
 use super::{AccessError, ReadError, Session};
 use crate::{
     applied::patterns::{PatternWatch, Scope},
@@ -149,7 +152,7 @@ impl Extent {
             high_watermark: topic.high_watermark,
             records: topic.records(),
             last: topic.previous_stored(u64::MAX),
-            markers: [0, 1].map(|side| Some(markers?.table()?.value(&markers::key(name, side))?.offset)),
+            markers: [0, 1].map(|side| Some(markers?.table()?.value(&marker_key(name, side))?.offset)),
         })
     }
 

@@ -62,7 +62,7 @@ pub(super) fn create_dir(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes a secret of 256 random bits, as hexadecimal digits.
-pub(super) fn write_random(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn write_random(path: &Path) -> anyhow::Result<()> {
     let (high, low): (u128, u128) = rand::random();
     Draft::write(path, &format!("{high:032x}{low:032x}\n"), SECRET)?.commit()
 }

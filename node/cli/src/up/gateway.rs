@@ -48,7 +48,7 @@ pub(super) fn command(
     options: &UpOptions,
     (config, data_root): (&Path, &Path),
     port: u16,
-) -> Command {
+) -> anyhow::Result<Command> {
     let mut command = Command::new(binary);
     command
         .args(["--start-nodes", "--until-stdin-closes"])
@@ -61,11 +61,11 @@ pub(super) fn command(
         .arg(config)
         .arg("--data-root")
         .arg(data_root)
-        .args(options.gateway.words())
+        .args(options.gateway.words(data_root)?)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .process_group(0);
-    command
+    Ok(command)
 }
 
 /// Runs the gateway until it ends, or until a signal arrives.
@@ -79,11 +79,14 @@ pub(super) async fn run(
     let mut end = End::new().context("cannot wait for signals")?;
     signals::ignore(SignalKind::user_defined1(), "SIGUSR1", crate::output::warn)?;
     signals::ignore(SignalKind::user_defined2(), "SIGUSR2", crate::output::warn)?;
-    let mut child = command(binary, options, (&cluster.config, &cluster.data_root), port)
+    let mut child = command(binary, options, (&cluster.config, &cluster.data_root), port)?
         .spawn()
         .with_context(|| format!("cannot start {}", binary.display()))?;
     let stdout = child.stdout.take().context("the gateway has no stdout")?;
-    let relayed = end.unless(relay(stdout, options, cluster, nats)).await;
+    let secret = options.gateway.app_secret(&cluster.data_root)?;
+    let secret = secret.map(|file| format!("Secret for users' tokens: {}\n", file.display()));
+    let ports = secret.unwrap_or_default() + nats;
+    let relayed = end.unless(relay(stdout, options, cluster, &ports)).await;
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
     let Some(status) = again.unless(child.wait()).await.transpose()? else {
@@ -104,7 +107,7 @@ async fn relay(
     stdout: ChildStdout,
     options: &UpOptions,
     cluster: &RunningCluster,
-    nats: &str,
+    ports: &str,
 ) -> io::Result<()> {
     let mut lines = BufReader::new(stdout).lines();
     let mut held = String::new();
@@ -122,7 +125,7 @@ async fn relay(
         }
     }
     show(&format!(
-        "{held}{nats}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
+        "{held}{ports}Configuration: {}\nData: {}\nIn another terminal, try: wiber pub lobby hello\nCtrl-C stops the cluster and keeps its data.\n",
         cluster.config.display(),
         cluster.data_root.display()
     ));

@@ -94,14 +94,14 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
             options,
             (&folder.join(CONFIG), &folder),
             options.port.unwrap_or(0),
-        );
+        )?;
         for name in FOREIGN_VARIABLES.split(' ') {
             command.env_remove(name);
         }
         command
             .env("WIBER_BIND", "127.0.0.1")
             .stderr(File::create(folder.join(GATEWAY_LOG))?);
-        io::Result::Ok((lock, command.spawn()?))
+        anyhow::Ok((lock, command.spawn()?))
     };
     let (_lock, mut child) = match start() {
         Ok(started) => started,
@@ -113,7 +113,7 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
     let served = end.unless(async {
         tokio::select! {
             () = stdin_closed() => Ok(()),
-            served = announce(&mut child, &config.nodes, &folder) => served,
+            served = announce(&mut child, options, &config.nodes, &folder) => served,
         }
     });
     let served = served.await.unwrap_or(Ok(()));
@@ -136,19 +136,28 @@ async fn stdin_closed() {
 }
 
 /// Prints the addresses when the nodes are ready. Fails when the gateway ends.
-async fn announce(child: &mut Child, nodes: &[NodeEntry], folder: &Path) -> anyhow::Result<()> {
+async fn announce(
+    child: &mut Child,
+    options: &UpOptions,
+    nodes: &[NodeEntry],
+    folder: &Path,
+) -> anyhow::Result<()> {
     let mut lines = BufReader::new(child.stdout.take().context("the gateway has no stdout")?).lines();
-    let mut url = String::new();
+    let (mut url, mut app) = (String::new(), String::new());
     while let Some(line) = lines.next_line().await? {
         if let Some(own) = line.strip_prefix("Wiber: ") {
             own.clone_into(&mut url);
+        } else if let Some(own) = line.strip_prefix("Wiber for users: ")
+            && let Some(file) = options.gateway.app_secret(folder)?
+        {
+            app = format!("WIBER_APP_URL={own}\nWIBER_APP_SECRET_FILE={}\n", file.display());
         } else if line.starts_with(gateway::READY) {
             let list = |of: fn(&NodeEntry) -> Option<String>| {
                 nodes.iter().filter_map(of).collect::<Vec<_>>().join(",")
             };
             let addresses = list(|node| Some(node.address(node.port)));
             let nats = list(|node| Some(format!("nats://{}", node.address(node.nats?))));
-            let text = format!("WIBER_ADDR={addresses}\nNATS_URL={nats}\nWIBER_URL={url}\n");
+            let text = format!("WIBER_ADDR={addresses}\nNATS_URL={nats}\nWIBER_URL={url}\n{app}");
             io::stdout()
                 .write_all(text.as_bytes())
                 .context("cannot print the addresses")?;

@@ -7,7 +7,7 @@ use crate::{
     jobs::{document, worker},
 };
 
-fn files_with(cluster: &Cluster, text: &str) -> String {
+pub(crate) fn files_with(cluster: &Cluster, text: &str) -> String {
     let found = Command::new("grep")
         .args(["-rlaF", text])
         .arg(cluster.data_root())

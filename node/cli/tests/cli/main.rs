@@ -21,6 +21,7 @@ mod members;
 mod messages;
 mod money;
 mod outside;
+mod people;
 mod queues;
 mod restore;
 mod results;

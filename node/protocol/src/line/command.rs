@@ -9,6 +9,7 @@ mod headers;
 mod keys;
 mod listing;
 mod options;
+pub mod people;
 mod publish;
 mod read;
 mod receipt;

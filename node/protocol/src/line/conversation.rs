@@ -20,6 +20,8 @@ pub const MARKERS_FORMAT: u32 = 6;
 pub const DEFAULT_CONVERSATIONS: u64 = 20;
 /// Maximum number of conversations on a page. A higher limit is reduced to this one.
 pub const MAX_CONVERSATIONS: u64 = 200;
+/// Maximum number of markers in one `MARK`, and of people in one `REMOVED`. A longer command is refused.
+pub const MAX_AT_ONCE: usize = 256;
 
 const BAD_NAME: LineError = LineError::Usage("a person's name has 1 to 244 bytes and no control characters");
 const LONG_NAMES: LineError = LineError::Usage(
@@ -94,6 +96,25 @@ pub fn split_sender<'a>(text: &'a str, topic: &str, header: Option<&'a str>) -> 
         Some((Some(&text[..text.len() - message.len() - ": ".len()]), message))
     });
     found.unwrap_or((None, text))
+}
+
+/// Returns the key in [`MARKERS_TOPIC`] for one [side](side_of) of a conversation.
+pub fn marker_key(topic: &str, side: usize) -> String {
+    format!("{side} {topic}")
+}
+
+/// Returns the topic and the side that a [`marker_key`] names.
+pub fn marked_side(key: &str) -> Option<(&str, usize)> {
+    let (side, topic) = key.split_once(' ')?;
+    Some((topic, usize::from(side != "0")))
+}
+
+/// A request to note that `person` has read `topic` up to `offset`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mark {
+    pub topic: String,
+    pub person: String,
+    pub offset: u64,
 }
 
 /// One page of a person's conversations.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wiber_broker::{ConversationWatch, MarkError, platform::runtime};
+use wiber_broker::{ConversationWatch, NotStored, platform::runtime};
 use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, Reply};
 
 use super::{Delivery, Disconnected, Responder, Subscribed};
@@ -22,21 +22,24 @@ impl Responder<'_> {
                 Err(error) => self.refuse_read(&error, WATCH),
             },
             ConversationCommand::Watch(query) => self.watch_conversations(query).await?,
-            ConversationCommand::Mark {
-                topic,
-                person,
-                offset,
-            } => match self.wait(self.session.mark_read(&topic, &person, offset)).await? {
-                Ok(offset) => ConversationReply::Marked(offset).write(&mut self.out),
-                Err(MarkError::Read(error)) => self.refuse_read(&error, &topic),
-                Err(MarkError::Unconfirmed) => Reply::TimeoutWaitingCommit.write(&mut self.out),
-                Err(MarkError::Refused(reason)) => {
-                    let text = &format!("not_marked {reason}");
-                    Reply::Refused { text }.write(&mut self.out);
-                }
+            ConversationCommand::Mark(marks) => match self.wait(self.session.mark_read(&marks)).await? {
+                Ok(offsets) => ConversationReply::Marked(offsets).write(&mut self.out),
+                Err(error) => self.refuse_storing(error, "not_marked", "the read markers"),
             },
         }
         Ok(())
+    }
+
+    /// Answers with `error`. A refusal begins with `code`, and a failed read names `subject`.
+    pub(super) fn refuse_storing(&mut self, error: NotStored, code: &str, subject: &str) {
+        match error {
+            NotStored::Read(error) => self.refuse_read(&error, subject),
+            NotStored::Unconfirmed => Reply::TimeoutWaitingCommit.write(&mut self.out),
+            NotStored::Refused(reason) => {
+                let text = &format!("{code} {reason}");
+                Reply::Refused { text }.write(&mut self.out);
+            }
+        }
     }
 
     async fn watch_conversations(&mut self, query: ConversationQuery) -> Result<(), Disconnected> {

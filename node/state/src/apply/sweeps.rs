@@ -189,6 +189,7 @@ impl State {
                     && self.streams.tasks.remove_some(name, None, work);
                 if is_complete {
                     self.topics.delete(name, self.clock_ms);
+                    self.delete_markers(name);
                     self.sweeps.forget_topic(name);
                     self.groups.delete_topic(name);
                     self.streams.remove(self.next_index() - 1, name);

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, TIMEOUT, wait_for};
 
 impl Cluster {
     #[track_caller]
-    fn refuses(&self, line: &str, expected_code: i32, expected: &str) {
+    pub(crate) fn refuses(&self, line: &str, expected_code: i32, expected: &str) {
         let (code, _, errors) = self.run(&line.split(' ').collect::<Vec<_>>());
         assert!(
             code == Some(expected_code) && errors.contains(expected),
@@ -160,7 +160,11 @@ fn direct_messages_are_sent_listed_and_read_also_without_room_for_markers() {
         cluster.refuses(
             "dm read a:> bob",
             unread[2],
-            if limits.is_empty() { "" } else { "max_topics" },
+            if limits.is_empty() {
+                ""
+            } else {
+                "as read: read markers need a topic"
+            },
         );
         assert_eq!(unread_of("a:>"), unread[2]);
     }

@@ -12,7 +12,7 @@ use super::{
 /// The requests of the table "Who may do what" that get no line, by their start. All others must get one.
 /// The table's `POST /restore` is empty. Only the request that begins or gives up a restore gets a line.
 const ROUTINE: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
-    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
+    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,NEWS,REMOVED,RELAY,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
 /// Reads the first node's audit lines, without their times and colours.
 struct Lines<'a> {
@@ -75,7 +75,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
             // The refusals of one user are limited.
             let user = match port {
                 "client"
-                    if ["SCHEDULE", "JOB", "SEARCH"]
+                    if ["SCHEDULE", "JOB", "SEARCH", "REMOVE"]
                         .iter()
                         .any(|verb| request.starts_with(verb)) =>
                 {

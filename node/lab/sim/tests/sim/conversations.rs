@@ -1,11 +1,13 @@
 //! One person's devices mark a conversation as read through all nodes at once, while nodes are cut off in turn.
 //!
 //! The oracle knows two numbers. No answer may be below a marker that was confirmed before its request, or above all requests.
+//!
+//! Two smaller runs let markers race against deletions, and the removals of one user against each other.
 
 use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
-use wiber_protocol::{line::ConversationReply, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::{line::ConversationReply, people::PeopleReply, upkeep::NEWEST_LOG_FORMAT};
 use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
 use wiber_state::mutant::{Mutant, break_promise};
 
@@ -36,7 +38,7 @@ async fn device(cluster: &Cluster, node: usize, oracle: &Oracle) {
                 .as_deref()
                 .and_then(ConversationReply::parse)
             {
-                Some(ConversationReply::Marked(read)) => read,
+                Some(ConversationReply::Marked(read)) => read[0],
                 Some(ConversationReply::Page(page)) => MESSAGES - page.conversations[0].unread,
                 _ => {
                     sleep(Duration::from_millis(300)).await;
@@ -53,6 +55,19 @@ async fn device(cluster: &Cluster, node: usize, oracle: &Oracle) {
     }
 }
 
+async fn switch_format(cluster: &Cluster) {
+    let leader = cluster
+        .hosts
+        .iter()
+        .find(|host| host.leads())
+        .and_then(|host| host.replica());
+    let switched = leader
+        .expect("a leader")
+        .switch_format(NEWEST_LOG_FORMAT, "switch-format")
+        .await;
+    switched.expect("all nodes know the format");
+}
+
 fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
     let outcome = healthy(seed, 3, async |cluster| {
         break_promise(mutant);
@@ -63,16 +78,7 @@ fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
                     .is_some_and(|line| line.starts_with("OK "))
             );
         }
-        let leader = cluster
-            .hosts
-            .iter()
-            .find(|host| host.leads())
-            .and_then(|host| host.replica());
-        let switched = leader
-            .expect("a leader")
-            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
-            .await;
-        switched.expect("all nodes know the format");
+        switch_format(cluster).await;
         let oracle = Oracle::default();
         let cuts = async {
             for (node, from) in [(0, 100), (1, 150), (2, 200)] {
@@ -103,4 +109,69 @@ fn a_marker_moves_only_forward() {
 fn a_marker_without_its_condition_is_detected() {
     let found = (0..4).find_map(|seed| failure(seed, Some(Mutant::MarkerUnconditional)));
     assert!(found.is_some_and(|text| text.contains("the marker moved")));
+}
+
+fn failure_of_deletions(seed: u64, mutant: Option<Mutant>) -> Option<String> {
+    let outcome = healthy(seed, 3, async |cluster| {
+        break_promise(mutant);
+        switch_format(cluster).await;
+        for round in 0..40 {
+            ask(cluster, 0, "PUB dm:ada:bob hi").await;
+            let deletion = async {
+                sleep(Duration::from_millis(round / 2)).await;
+                ask(cluster, 2, "TOPIC dm:ada:bob --delete").await
+            };
+            let answers = tokio::join!(
+                ask(cluster, 1, "MARK dm:ada:bob ada 99 dm:ada:bob bob 99"),
+                deletion
+            );
+            assert!(
+                <[_; 2]>::from(answers)
+                    .iter()
+                    .all(|line| line.as_ref().is_some_and(|line| line.starts_with("OK ")))
+            );
+            for host in cluster.hosts.iter() {
+                if let Some(Err(violation)) = host.replica().map(|replica| replica.state().check()) {
+                    cluster.world.fail(violation.to_string());
+                }
+            }
+        }
+    });
+    outcome.failure
+}
+
+#[test]
+fn no_marker_outlives_its_conversation() {
+    assert_eq!((0..4).find_map(|seed| failure_of_deletions(seed, None)), None);
+    let found = (0..4).find_map(|seed| failure_of_deletions(seed, Some(Mutant::LateMarkerStored)));
+    assert!(found.is_some_and(|text| text.contains("outlived")));
+}
+
+fn failure_of_removals(seed: u64, mutant: Option<Mutant>) -> Option<String> {
+    let outcome = healthy(seed, 3, async |cluster| {
+        break_promise(mutant);
+        switch_format(cluster).await;
+        let confirmed = Cell::new(0);
+        let operator = async |node| {
+            for command in ["REMOVE ada", "REMOVED ada"].repeat(60) {
+                let (floor, line) = (confirmed.get(), ask(cluster, node, command).await);
+                if let Some(PeopleReply::Removed(found)) = line.as_deref().and_then(PeopleReply::parse) {
+                    if found[0].at_ms < floor {
+                        cluster.world.fail(format!("the removal moved back from {floor}"));
+                    }
+                    confirmed.update(|confirmed| found[0].at_ms.max(confirmed));
+                }
+            }
+        };
+        tokio::join!(operator(0), operator(1), operator(2));
+        assert!(confirmed.get() > 0);
+    });
+    outcome.failure
+}
+
+#[test]
+fn the_time_of_a_removal_only_rises() {
+    assert_eq!((0..4).find_map(|seed| failure_of_removals(seed, None)), None);
+    let found = (0..4).find_map(|seed| failure_of_removals(seed, Some(Mutant::MarkerUnconditional)));
+    assert!(found.is_some_and(|text| text.contains("moved back")));
 }

@@ -64,8 +64,13 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
         query.limit = 1;
         let page = session.conversations(&query).await.expect("a list");
         assert_eq!((&*page.conversations[0].with, page.next_after), ("b", None));
+        let mark = |topic: &str| wiber_protocol::conversation::Mark {
+            topic: topic.into(),
+            person: "zoe".into(),
+            offset: 1,
+        };
         let refusal = session
-            .mark_read("dm:b:zoe", "zoe", 1)
+            .mark_read(&[mark("dm:b:zoe")])
             .await
             .expect_err("an older format");
         assert!(refusal.to_string().contains("switch-format"), "{refusal}");
@@ -74,8 +79,8 @@ fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
             .switch_format(wiber_protocol::conversation::MARKERS_FORMAT, "a test")
             .await;
         switched.expect("the node knows the format");
-        assert_eq!(session.mark_read("dm:b:zoe", "zoe", 1).await.ok(), Some(1));
-        assert!(session.mark_read("dm:a:zoe", "zoe", 1).await.is_err());
+        assert_eq!(session.mark_read(&[mark("dm:b:zoe")]).await.ok(), Some(vec![1]));
+        assert!(session.mark_read(&[mark("dm:a:zoe")]).await.is_err());
     });
     assert_eq!(outcome.failure, None);
 }

@@ -4,20 +4,19 @@ use super::{
     Command, CommandError, LineError, ReadCommand, ReadSelect, ReadStart,
     headers::push_encoded,
     words::{
-        check, check_topic, decoded, next_word, no_words, number, once, push_option, take_number, take_topic,
-        take_word,
+        check, check_topic, decoded, next_word, number, once, push_option, take_number, take_topic, take_word,
     },
 };
 use crate::line::{
     Consistency,
-    conversation::{ConversationPage, DEFAULT_CONVERSATIONS, check_person, side_of},
+    conversation::{ConversationPage, DEFAULT_CONVERSATIONS, MAX_AT_ONCE, Mark, check_person, side_of},
     push_fmt,
 };
 
 const LIST: LineError = LineError::Usage(
     "CONVERSATIONS <person> [--topic <topic> | --after <next_after>] [--limit <n>] [--local] [--watch]",
 );
-const MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>");
+const MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>, with up to 256 such triples");
 const BEFORE: LineError = LineError::Usage("--before <offset> goes with --last, and not with keys");
 const STRANGER: LineError = LineError::Usage("the topic is not a conversation dm:<a>:<b> of this person");
 const BAD_AFTER: LineError = LineError::Usage("after takes the next_after of the previous page");
@@ -78,12 +77,8 @@ pub enum ConversationCommand {
     List(ConversationQuery),
     /// Like `List`, and sends the page again whenever it changes.
     Watch(ConversationQuery),
-    /// Notes that `person` has read `topic` up to `offset`.
-    Mark {
-        topic: String,
-        person: String,
-        offset: u64,
-    },
+    /// Moves these read markers.
+    Mark(Vec<Mark>),
 }
 
 impl ConversationCommand {
@@ -128,18 +123,23 @@ impl ConversationCommand {
         })
     }
 
-    fn parse_mark(rest: &str) -> Result<Self, LineError> {
-        let (topic, rest) = take_topic(rest, MARK)?;
-        let (person, rest) = take_word(rest, MARK)?;
-        let (offset, rest) = take_word(rest, MARK)?;
-        no_words(rest, MARK)?;
-        let (topic, person, offset) = (topic.to_owned(), decoded(person)?, number(offset)?);
-        check_own(&topic, &person)?;
-        Ok(Self::Mark {
-            topic,
-            person,
-            offset,
-        })
+    fn parse_mark(mut rest: &str) -> Result<Self, LineError> {
+        let mut marks = Vec::new();
+        while marks.is_empty() || !rest.trim().is_empty() {
+            check(marks.len() < MAX_AT_ONCE, MARK)?;
+            let (topic, person, offset);
+            (topic, rest) = take_topic(rest, MARK)?;
+            (person, rest) = take_word(rest, MARK)?;
+            (offset, rest) = take_word(rest, MARK)?;
+            let (topic, person, offset) = (topic.to_owned(), decoded(person)?, number(offset)?);
+            check_own(&topic, &person)?;
+            marks.push(Mark {
+                topic,
+                person,
+                offset,
+            });
+        }
+        Ok(Self::Mark(marks))
     }
 
     /// Returns the line, with its line end.
@@ -164,15 +164,20 @@ impl ConversationCommand {
                     out.extend_from_slice(b" --watch");
                 }
             }
-            Self::Mark {
-                topic,
-                person,
-                offset,
-            } => {
-                check_own(topic, person)?;
-                push_fmt(out, format_args!("MARK {topic} "));
-                push_encoded(out, person);
-                push_fmt(out, format_args!(" {offset}"));
+            Self::Mark(marks) => {
+                check((1..=MAX_AT_ONCE).contains(&marks.len()), MARK)?;
+                out.extend_from_slice(b"MARK");
+                for Mark {
+                    topic,
+                    person,
+                    offset,
+                } in marks
+                {
+                    check_own(topic, person)?;
+                    push_fmt(out, format_args!(" {topic} "));
+                    push_encoded(out, person);
+                    push_fmt(out, format_args!(" {offset}"));
+                }
             }
         }
         line.push(b'\n');
@@ -186,8 +191,8 @@ pub enum ConversationReply {
     Page(ConversationPage),
     /// A later page of a watch.
     Changed(ConversationPage),
-    /// The offset at which the marker stands now.
-    Marked(u64),
+    /// The offset at which each marker stands now.
+    Marked(Vec<u64>),
 }
 
 impl ConversationReply {
@@ -199,7 +204,10 @@ impl ConversationReply {
         let (start, page) = match self {
             Self::Page(page) => ("OK conversations", page),
             Self::Changed(page) => ("CONVERSATIONS", page),
-            Self::Marked(offset) => return push_fmt(out, format_args!("OK marked {offset}\n")),
+            Self::Marked(offsets) => {
+                let offsets: Vec<_> = offsets.iter().map(u64::to_string).collect();
+                return push_fmt(out, format_args!("OK marked {}\n", offsets.join(" ")));
+            }
         };
         let json = serde_json::to_string(page).expect("JSON can represent every page");
         push_fmt(out, format_args!("{start} {json}\n"));
@@ -210,7 +218,13 @@ impl ConversationReply {
         let page = |start| serde_json::from_str(line.strip_prefix(start)?).ok();
         (page("OK conversations ").map(Self::Page))
             .or_else(|| page("CONVERSATIONS ").map(Self::Changed))
-            .or_else(|| line.strip_prefix("OK marked ")?.parse().ok().map(Self::Marked))
+            .or_else(|| {
+                let offsets = line
+                    .strip_prefix("OK marked ")?
+                    .split(' ')
+                    .map(|word| word.parse().ok());
+                offsets.collect::<Option<_>>().map(Self::Marked)
+            })
     }
 }
 

@@ -1,0 +1,55 @@
+//! The users of an application on this gateway, and why the gateway has refused them.
+
+use leptos::prelude::*;
+use wiber_api::{
+    console::AppUsers,
+    words::{counted, grouped},
+};
+
+use crate::{
+    markup::Markup,
+    reactive::memo,
+    ui::{
+        parts::{paragraph, section},
+        sheet::{Columns, sheet},
+    },
+};
+
+const COLUMNS: Columns = &[("", "cause of refusal"), ("num", "since the gateway started")];
+
+pub(super) fn users(figures: Memo<Option<AppUsers>>) -> AnyView {
+    let connected = memo(move || {
+        let now = figures.get().unwrap_or_default();
+        format!(
+            "{} connected, with {} and {}.",
+            counted(now.users, "user is", "users are"),
+            counted(now.sockets, "socket", "sockets"),
+            counted(now.subscriptions, "subscription", "subscriptions"),
+        )
+    });
+    let rows = memo(move || {
+        let refusals = figures.get().unwrap_or_default().refusals.into_iter();
+        let rows = refusals.map(|each| {
+            let cells = vec![
+                Markup::of(&each.cause.replace('_', " ")),
+                Markup::of(&grouped(each.count)),
+            ];
+            (each.cause, cells)
+        });
+        rows.collect()
+    });
+    let is_open = memo(move || figures.read().is_some());
+    let card = move || {
+        let content = vec![
+            paragraph("", connected),
+            sheet(COLUMNS, rows, memo(|| "Nothing was refused.".to_owned()), None),
+        ];
+        section(
+            "app-users",
+            "Users of your application",
+            "On this gateway.".into_any(),
+            content,
+        )
+    };
+    (move || is_open.get().then(card)).into_any()
+}

@@ -1,0 +1,176 @@
+//! The recent changes of all conversations. Every node keeps them by log index, so a reader can go on at another node.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use wiber_protocol::{
+    conversation::{HEADER_SENDER, MARKERS_TOPIC, check_person, marked_side, people_of, split_sender},
+    people::{News, NewsKind, NewsPage, REMOVALS_TOPIC},
+    record::Record,
+    rpc::PublishOutcome,
+    topic_op::TopicAction,
+};
+
+/// Maximum size of the kept news. Beyond it, the oldest news is dropped, and a reader who lacks it is told so.
+const MAX_BYTES: usize = 8 << 20;
+/// A page ends with the log entry at which it reaches this size.
+const PAGE_BYTES: usize = 128 << 10;
+
+#[derive(Default)]
+pub(crate) struct ConversationNews {
+    kept: Mutex<Kept>,
+    /// Changes with each news item and each removal of a user.
+    pub changed: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Kept {
+    news: VecDeque<(u64, News)>,
+    bytes: usize,
+    /// All news behind this log index is kept. `None` before the first entry.
+    floor: Option<u64>,
+}
+
+fn bytes(news: &News) -> usize {
+    size_of::<(u64, News)>() + news.channel.len() + news.user.as_ref().map_or(0, String::len)
+}
+
+fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
+    let news = |kind, channel: &str, offset, user: Option<&str>| News {
+        kind,
+        channel: channel.to_owned(),
+        offset,
+        user: user.map(str::to_owned),
+    };
+    let text = || str::from_utf8(&record.body).unwrap_or_default();
+    if *record.topic == *MARKERS_TOPIC && matches!(outcome, PublishOutcome::Published { .. }) {
+        let (topic, side) = marked_side(record.extras().key.as_deref()?)?;
+        let offset = text().split_once(' ')?.1.parse().ok()?;
+        return Some(news(
+            NewsKind::Read,
+            topic,
+            offset,
+            Some(&people_of(topic)?[side]),
+        ));
+    }
+    people_of(&record.topic)?;
+    match (outcome, &record.extras().topic_op) {
+        (PublishOutcome::Published { offset, .. }, _) => {
+            let sender = match record.headers.iter().find(|(name, _)| name == HEADER_SENDER) {
+                Some((_, sender)) => check_person(sender).is_ok().then_some(&**sender),
+                None => split_sender(text(), &record.topic, None).0,
+            };
+            Some(news(NewsKind::Message, &record.topic, offset, sender))
+        }
+        (
+            PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. },
+            Some(TopicAction::Delete | TopicAction::Purge { .. }),
+        ) => Some(news(NewsKind::Deleted, &record.topic, 0, None)),
+        _ => None,
+    }
+}
+
+impl Kept {
+    /// Adds a news item. It replaces its predecessor in the same entry if only their offsets differ.
+    fn push(&mut self, log_index: u64, news: News) {
+        if let Some((at, last)) = self.news.back_mut()
+            && (*at, last.kind, &last.channel, &last.user)
+                == (log_index, news.kind, &news.channel, &news.user)
+        {
+            last.offset = news.offset;
+            return;
+        }
+        self.bytes += bytes(&news);
+        self.news.push_back((log_index, news));
+        while self.bytes > MAX_BYTES
+            && let Some((at, oldest)) = self.news.pop_front()
+        {
+            self.bytes -= bytes(&oldest);
+            self.floor = Some(at);
+        }
+    }
+}
+
+impl ConversationNews {
+    /// Notes an applied entry. Must be called for each entry, before it is announced as applied.
+    pub(crate) fn note(&self, log_index: u64, records: &[Record], outcomes: &[PublishOutcome]) {
+        let (mut kept, mut has_changed) = (self.kept.lock(), false);
+        kept.floor.get_or_insert(log_index.saturating_sub(1));
+        for (record, outcome) in records.iter().zip(outcomes) {
+            has_changed |= *record.topic == *REMOVALS_TOPIC;
+            if let Some(news) = news_of(record, *outcome) {
+                kept.push(log_index, news);
+                has_changed = true;
+            }
+        }
+        drop(kept);
+        if has_changed {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Forgets all news, because a snapshot has replaced the entries up to `log_index`.
+    pub(crate) fn reset(&self, log_index: u64) {
+        *self.kept.lock() = Kept {
+            floor: Some(log_index),
+            ..Kept::default()
+        };
+        self.changed.send_replace(());
+    }
+
+    /// Returns the news behind the log index `after`. The node has applied at least the entry `applied`.
+    pub(crate) fn page(&self, after: u64, applied: u64) -> NewsPage {
+        let kept = self.kept.lock();
+        let floor = kept.floor.unwrap_or(applied);
+        let mut page = NewsPage {
+            lost: after < floor,
+            ..NewsPage::default()
+        };
+        // After a loss, the reader lists again, which makes all earlier news useless.
+        page.next.log_index = if page.lost { applied.max(floor) } else { after };
+        let (first, mut size) = (kept.news.partition_point(|(at, _)| *at <= page.next.log_index), 0);
+        for (at, news) in kept.news.range(first..) {
+            if size >= PAGE_BYTES && *at > page.next.log_index {
+                return page;
+            }
+            size += bytes(news);
+            page.news.push(news.clone());
+            page.next.log_index = *at;
+        }
+        page.next.log_index = page.next.log_index.max(applied);
+        page
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_gets_all_news_in_pages_or_learns_of_the_loss() {
+        let (all, end) = (ConversationNews::default(), 40_000);
+        let records = ["dm:a:b", "t", "dm:a:c", "dm:a:d"].map(|topic| Record {
+            topic: topic.into(),
+            ..Record::default()
+        });
+        for offset in 1..=end {
+            all.note(
+                offset,
+                &records,
+                &[PublishOutcome::Published { offset, lamport: 0 }; 4],
+            );
+        }
+        let floor = all.kept.lock().floor.unwrap();
+        assert!(all.page(floor - 1, end).lost);
+        let (mut after, mut count) = (floor, 0);
+        while after < end {
+            let page = all.page(after, end);
+            assert!(!page.lost && page.news.len() < 2_000);
+            (after, count) = (page.next.log_index, count + page.news.len() as u64);
+        }
+        assert_eq!(count, 3 * (end - floor));
+        all.reset(end + 1);
+        assert!(all.page(end, end + 1).lost);
+    }
+}

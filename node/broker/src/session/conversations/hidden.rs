@@ -1,0 +1,138 @@
+//! Writes the keys of the hidden topics for read markers and removed users. Each write expects the key's previous record, so a
+//! late or repeated write cannot undo a newer one.
+
+use wiber_protocol::{
+    conversation::MARKERS_FORMAT,
+    record::{Extras, Record},
+    rpc::PublishOutcome,
+    settings::TopicPolicy,
+    topic_op::{Discard, TopicAction},
+};
+use wiber_state::{
+    State,
+    mutant::{self, Mutant},
+};
+
+use crate::{
+    broker::Route,
+    replica::Replica,
+    session::{AccessError, ReadError, Session},
+    write::PublishResult,
+};
+
+/// How often a write may lose against other writes of the same key. After that, the client is told to try again.
+pub(super) const ATTEMPTS: usize = 16;
+
+/// Why a read marker or the removal of a user was not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum NotStored {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// An operator must act first. The text says how.
+    #[error("{0}")]
+    Refused(String),
+    /// The change may have been stored. It is safe to try again.
+    #[error("the change was not committed in time")]
+    Unconfirmed,
+}
+
+/// A hidden topic with one record for each key.
+pub(super) struct HiddenTopic {
+    pub name: &'static str,
+    /// The keys take at most one in this many of the cluster's tracked records.
+    pub share_of_tracked: u64,
+    /// Which key gives way at that limit.
+    pub discard: Discard,
+}
+
+pub(super) struct KeyWrite {
+    pub key: String,
+    /// The offset of the key's current record, if it has one.
+    pub replaces: Option<u64>,
+    pub body: String,
+}
+
+impl HiddenTopic {
+    /// Returns the change that gives the topic its budget, unless it has that budget.
+    fn budget_change(&self, state: &State) -> Option<TopicAction> {
+        let mut settings = TopicPolicy::DEFAULT;
+        (settings.keep_per_key, settings.discard) = (Some(1), self.discard);
+        settings.max_records = Some(
+            state
+                .cluster_limits()
+                .tracked_records
+                .div_ceil(self.share_of_tracked)
+                .max(1),
+        );
+        match state.topics.existing(self.name) {
+            None => Some(TopicAction::Create {
+                settings,
+                from_one: false,
+            }),
+            Some(topic) => (topic.settings() != Some(&settings)).then(|| TopicAction::Set(settings.chosen())),
+        }
+    }
+
+    fn is_stored(&self, outcome: PublishOutcome) -> Result<bool, NotStored> {
+        use PublishOutcome as Outcome;
+        let reason = match outcome {
+            Outcome::Published { .. } => return Ok(true),
+            Outcome::KeyMismatch { .. }
+            | Outcome::TopicChanged { .. }
+            | Outcome::TopicExists
+            | Outcome::NoSuchTopic => return Ok(false),
+            Outcome::TooManyTopics => "need a topic: raise limits.max_topics",
+            Outcome::TooManyTracked | Outcome::TopicFull => {
+                "are tracked records: raise limits.max_tracked_records"
+            }
+            _ => return Err(NotStored::Unconfirmed),
+        };
+        Err(NotStored::Refused(format!("{} {reason}", self.name)))
+    }
+}
+
+impl Session {
+    /// Commits `writes` together, and returns whether all are stored. After `false`, the state has changed, and another attempt
+    /// can succeed.
+    pub(super) async fn write_hidden(
+        &self,
+        replica: &Replica,
+        topic: &HiddenTopic,
+        writes: Vec<KeyWrite>,
+    ) -> Result<bool, NotStored> {
+        if replica.log_format.current() < MARKERS_FORMAT {
+            return Err(NotStored::Refused(self.format_refusal(MARKERS_FORMAT)));
+        }
+        let stamper = self.broker.stamper();
+        let (change, moment) = (topic.budget_change(&replica.state.read()), stamper.moment());
+        let record = |write: KeyWrite| {
+            let extras = Extras {
+                key: Some(write.key),
+                expect_key: (!mutant::is_broken(Mutant::MarkerUnconditional))
+                    .then_some(write.replaces.unwrap_or(0)),
+                ..Extras::default()
+            };
+            Record {
+                extras: extras.boxed(),
+                ..stamper.record(&moment, topic.name.into(), None, write.body.into())
+            }
+        };
+        let records = match change {
+            Some(change) => vec![stamper.topic_op(&moment, topic.name.into(), None, change)],
+            None => writes.into_iter().map(record).collect(),
+        };
+        match self.commit(records, Route::Known).await {
+            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => {
+                self.memory.own_writes.expect_change(replica);
+                (outcomes.into_iter()).try_fold(true, |all, outcome| Ok(topic.is_stored(outcome)? && all))
+            }
+            PublishResult::NoRoom => Err(NotStored::Refused(
+                "the leader's disk is full, or those of its followers: free some space".to_owned(),
+            )),
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => {
+                Err(ReadError::from(AccessError::NotLeader).into())
+            }
+            PublishResult::Unknown => Err(NotStored::Unconfirmed),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Tells a gateway of the changes in all conversations and of removed users. So one connection serves all of a gateway's users.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use wiber_protocol::{
+    conversation::MAX_AT_ONCE,
+    people::{NewsPage, NewsPosition, REMOVALS_TOPIC},
+};
+
+use super::removals;
+use crate::{
+    read::fetch::FetchError,
+    replica::Replica,
+    session::{ReadError, Session},
+};
+
+/// How long a request waits for news. The next request checks again that this node is current.
+const WAIT: Duration = Duration::from_secs(1);
+
+impl Session {
+    /// Returns the news behind `after`, and waits a short time if there is none. Without `after`, returns the current position.
+    pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
+        self.rights.check_follow(">")?;
+        let Some(after) = after else {
+            let replica = self.strong_replica().await?;
+            let removals = replica.state.read().topics.high_watermark(REMOVALS_TOPIC);
+            let next = NewsPosition {
+                log_index: replica.applied_index(),
+                removals,
+            };
+            return Ok(NewsPage {
+                next,
+                ..NewsPage::default()
+            });
+        };
+        let replica = self.confirmed_replica().await?;
+        let mut changes = replica.watermarks.conversations.changed.subscribe();
+        let found = page(&replica, after).await?;
+        let is_empty = found.news.is_empty() && found.removals.is_empty() && !found.lost;
+        if is_empty && timeout(WAIT, changes.changed()).await.is_ok() {
+            return Ok(page(&replica, after).await?);
+        }
+        Ok(found)
+    }
+}
+
+async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
+    // The state can be one entry ahead of the news. It counts only while this process has announced no entry.
+    let (loaded, announced) = (replica.applied_index(), *replica.watermarks.applied().borrow());
+    let applied = if announced == 0 { loaded } else { announced };
+    let mut page = replica.watermarks.conversations.page(after.log_index, applied);
+    let keys: Vec<_> = {
+        let state = replica.complete_state().await?;
+        let table = state.topics.get(REMOVALS_TOPIC).and_then(|topic| topic.table());
+        let rows = table
+            .into_iter()
+            .flat_map(|table| table.starting_at(after.removals.saturating_add(1)));
+        rows.filter_map(|row| Some((row.offset, row.key?.to_string())))
+            .take(MAX_AT_ONCE)
+            .collect()
+    };
+    page.next.removals = keys.last().map_or(after.removals, |(offset, _)| *offset);
+    for (_, key) in keys {
+        page.removals.push(removals::load(replica, key).await?.0);
+    }
+    Ok(page)
+}

@@ -1,0 +1,57 @@
+//! Passes texts between the connections of this node, without the log. Gateways exchange presence and typing in this way. Each
+//! gateway connects to every node, so nodes need not pass the texts on to each other.
+
+use std::sync::Arc;
+
+use tokio::sync::broadcast::{self, error::RecvError};
+
+use super::{AccessError, Session};
+use crate::rights::TopicRight;
+
+/// A listener that is more than this many texts behind loses the oldest ones. With the longest texts, that is 32 MiB for the node.
+const BACKLOG: usize = 1_024;
+
+/// Receives the texts that other sessions relay.
+pub struct RelayListener {
+    session: Session,
+    texts: broadcast::Receiver<(usize, String)>,
+}
+
+impl RelayListener {
+    /// Waits for the next text. Senders number their texts, so that a receiver notices a loss.
+    pub async fn next(&mut self) -> String {
+        loop {
+            match self.texts.recv().await {
+                Ok((sender, text)) if sender != self.session.relay_id() => return text,
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => unreachable!("the session keeps the broker, which has the sender"),
+            }
+        }
+    }
+}
+
+impl Session {
+    /// Begins to listen. Presence tells who reads which topic, so this needs the right to read all topics.
+    pub fn listen_to_relay(&self) -> Result<RelayListener, AccessError> {
+        self.rights.check_follow(">")?;
+        let relay = self.broker.relay.get_or_init(|| broadcast::Sender::new(BACKLOG));
+        Ok(RelayListener {
+            session: self.clone(),
+            texts: relay.subscribe(),
+        })
+    }
+
+    /// Sends a text to the other listeners. It can speak for any user, so this needs the right to publish to all topics.
+    pub fn relay(&self, text: String) -> Result<(), AccessError> {
+        self.rights.check_topic(TopicRight::Publish, ">")?;
+        if let Some(relay) = self.broker.relay.get() {
+            // An error only means that nobody listens.
+            drop(relay.send((self.relay_id(), text)));
+        }
+        Ok(())
+    }
+
+    fn relay_id(&self) -> usize {
+        Arc::as_ptr(&self.memory).addr()
+    }
+}

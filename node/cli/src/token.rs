@@ -1,0 +1,140 @@
+//! `wiber token`: signs a JSON Web Token (RFC 7519) with HS256, with which a user of an application connects to a gateway.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use data_encoding::BASE64URL_NOPAD;
+use ring::hmac;
+use serde_json::{Map, Value};
+
+use crate::{certs, dm::person, exit::usage, exit_codes, nodes, output, when};
+
+/// The name of the file in the data folder that `wiber up --app-port` makes.
+const SECRET_FILE: &str = "app.secret";
+/// A gateway refuses a shorter secret.
+const MIN_SECRET_BYTES: usize = 32;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = concat!(
+    "Examples:\n  wiber token ada\n  wiber token ada --ttl 5m --claims '{\"caps\":[{\"channels\":[\"lobby\"],\"allow\":[\"sub\"]}]}'\n\n",
+    exit_codes!("if the token was printed", "if not")
+))]
+pub(crate) struct TokenOptions {
+    /// The user's name
+    #[arg(value_parser = person)]
+    user: String,
+    /// How long the token is valid
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
+    ttl: Duration,
+    /// Further claims, as a JSON object
+    #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Map<String, Value>>(text))]
+    claims: Option<Map<String, Value>>,
+    /// The gateway's file of secrets, whose first secret signs [default: the one of `wiber up`]
+    #[arg(long, env = "WIBER_APP_SECRET_FILE", value_name = "FILE")]
+    app_secret_file: Option<PathBuf>,
+}
+
+/// Returns the file of the secret in a data folder, and makes it if it is missing.
+pub(crate) fn ensure_secret(data_root: &Path) -> anyhow::Result<PathBuf> {
+    let path = data_root.join(SECRET_FILE);
+    if !path.exists() {
+        fs::create_dir_all(data_root).with_context(|| format!("cannot create {}", data_root.display()))?;
+        certs::write_random(&path)?;
+    }
+    Ok(path)
+}
+
+/// Returns the secret file of the cluster in this folder, or else of the only running cluster that has one.
+fn find_secret() -> anyhow::Result<PathBuf> {
+    let (running, here) = (nodes::running::list(), std::env::current_dir()?);
+    let data_root = match running.iter().find(|cluster| cluster.folder == here) {
+        Some(cluster) => cluster.data_root.clone(),
+        None => std::env::var_os("NODE_DATA_ROOT").map_or(nodes::DEFAULT_DATA_ROOT.into(), PathBuf::from),
+    };
+    let roots = if data_root.exists() {
+        vec![data_root]
+    } else {
+        running.into_iter().map(|cluster| cluster.data_root).collect()
+    };
+    let mut files = roots
+        .iter()
+        .map(|root| root.join(SECRET_FILE))
+        .filter(|file| file.exists());
+    match (files.next(), files.next()) {
+        (Some(file), None) => Ok(file),
+        (Some(_), Some(_)) => bail!("several clusters run; choose the secret with --app-secret-file"),
+        (None, _) => {
+            bail!("found no secret; run `wiber up --app-port 8000`, or name one with --app-secret-file")
+        }
+    }
+}
+
+/// Returns the first line that is not empty and no part of a public key.
+fn first_secret(text: &str) -> Option<&str> {
+    let mut is_in_key = false;
+    text.lines().map(str::trim).find(|line| {
+        let is_boundary = line.starts_with("-----");
+        is_in_key ^= is_boundary;
+        !is_boundary && !is_in_key && !line.is_empty()
+    })
+}
+
+pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
+    let path = options
+        .app_secret_file
+        .clone()
+        .map_or_else(find_secret, Ok)
+        .map_err(usage)?;
+    let text = fs::read_to_string(&path)
+        .map_err(|error| usage(format!("cannot read {}: {error}", path.display())))?;
+    let secret = first_secret(&text)
+        .filter(|secret| secret.len() >= MIN_SECRET_BYTES)
+        .ok_or_else(|| {
+            usage(format!(
+                "{} needs a secret of at least {MIN_SECRET_BYTES} bytes; a public key cannot sign",
+                path.display()
+            ))
+        })?;
+    let (mut claims, now_s) = (
+        options.claims.clone().unwrap_or_default(),
+        chrono::Utc::now().timestamp(),
+    );
+    claims.insert("sub".into(), options.user.as_str().into());
+    claims.entry("iat").or_insert(now_s.into());
+    claims
+        .entry("exp")
+        .or_insert(now_s.saturating_add_unsigned(options.ttl.as_secs().max(1)).into());
+    let parts = [
+        r#"{"alg":"HS256","typ":"JWT"}"#.to_owned(),
+        Value::from(claims).to_string(),
+    ];
+    let signed = parts
+        .map(|part| BASE64URL_NOPAD.encode(part.as_bytes()))
+        .join(".");
+    let signature = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
+        signed.as_bytes(),
+    );
+    output::print(&format!(
+        "{signed}.{}\n",
+        BASE64URL_NOPAD.encode(signature.as_ref())
+    ))
+    .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_key_never_signs() {
+        let key = "-----BEGIN PUBLIC KEY-----\nabc\n-----END PUBLIC KEY-----\n";
+        assert_eq!(first_secret(key), None);
+        assert_eq!(first_secret(&format!("\n{key} new \r\nold")), Some("new"));
+    }
+}

@@ -1,0 +1,140 @@
+//! Tests what gateways need for an application's users: news, shared markers, removals, erasure and the relay.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use wiber_client::{DirectMessage, NewsFeed, Publish};
+use wiber_protocol::people::NewsPage;
+
+use crate::{
+    clean::files_with,
+    cluster::Cluster,
+    library::{client, in_time},
+};
+
+/// Reads pages until `is_enough` accepts their sum.
+async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> NewsPage {
+    let mut all = NewsPage::default();
+    let reading = async {
+        while !is_enough(&all) {
+            // An election can outlast one call.
+            if let Ok(page) = feed.next().await {
+                assert!(!page.lost);
+                all.news.extend(page.news);
+                all.removals.extend(page.removals);
+            }
+        }
+    };
+    in_time(reading).await;
+    all
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn news_removals_and_relayed_texts_go_on_without_their_node() {
+    let mut cluster = Cluster::start(3);
+    let (gateway, backend) = (client(&cluster), client(&cluster));
+    let mut feed = gateway.follow_news();
+    feed.next().await.unwrap();
+    backend
+        .send_direct(&DirectMessage::new("a b", "bob", "hi").unwrap())
+        .await
+        .unwrap();
+    backend.mark_read("dm:a%20b:bob", "a b", 9).await.unwrap();
+    cluster.kill(0);
+    let at_ms = backend.remove_user("a b").await.unwrap();
+    assert_eq!(backend.erase_conversations("a b").await, Ok(1));
+
+    let all = gather(&mut feed, |all| all.news.len() >= 3).await;
+    let told = all
+        .news
+        .iter()
+        .map(|news| format!("{:?} {} {:?}", news.kind, news.offset, news.user));
+    assert_eq!(
+        told.collect::<Vec<_>>(),
+        [
+            r#"Message 1 Some("a b")"#,
+            r#"Read 1 Some("a b")"#,
+            "Deleted 0 None"
+        ]
+    );
+    assert_eq!(all.removals, [gateway.removal_of("a b").await.unwrap()]);
+    assert_eq!(
+        (
+            all.removals[0].at_ms,
+            gateway.removal_of("bob").await.unwrap().at_ms
+        ),
+        (at_ms, 0)
+    );
+
+    let (mut one, mut other) = (gateway.relay(), backend.relay());
+    let exchange = async {
+        loop {
+            one.send("from one".into()).unwrap();
+            other.send("from the other".into()).unwrap();
+            if let Ok(text) = timeout(Duration::from_millis(50), one.next()).await {
+                return text;
+            }
+        }
+    };
+    assert_eq!(in_time(exchange).await, "from the other");
+}
+
+#[tokio::test]
+async fn a_thousand_markers_take_a_few_commits_and_a_wrong_one_fails_alone() {
+    let cluster = Cluster::start(1);
+    let client = &client(&cluster);
+    let topics: Vec<_> = (0..1_000).map(|number| format!("dm:{number}:bob")).collect();
+    join_all(
+        topics
+            .iter()
+            .map(async |topic| client.send(&Publish::new(topic, "hi")).await.unwrap()),
+    )
+    .await;
+    let mut feed = client.follow_news();
+    let before = feed.next().await.unwrap().next.log_index;
+    let all = ["dm:not:his", "dm:0:bob"]
+        .into_iter()
+        .chain(topics.iter().map(String::as_str));
+    let marked = join_all(all.map(|topic| client.mark_read(topic, "bob", 7))).await;
+    assert!(marked[0].is_err() && marked[1..].iter().all(|read| *read == Ok(1)));
+    assert_eq!(
+        gather(&mut feed, |all| all.news.len() >= 1_000).await.news.len(),
+        1_000
+    );
+    let commits = client.follow_news().next().await.unwrap().next.log_index - before;
+    assert!(commits < 20, "{commits} commits");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_and_a_restart() {
+    let mut cluster = Cluster::start_with(1, "limits: { max_tracked_records: 20 }\n");
+    for line in [
+        "dm send ada bob SECRET",
+        "dm read bob ada",
+        "pub dm:zoe:ada SECRET",
+        "dm send bob zoe kept",
+        "topics create dm:ada:law --deny-delete",
+        "users remove ada",
+    ] {
+        cluster.ok(line);
+    }
+    cluster.refuses(
+        "users remove bob",
+        1,
+        "wiber: removed users are tracked records: raise",
+    );
+    cluster.ok("users remove ada");
+    cluster.refuses("users erase ada", 2, "--yes");
+    cluster.refuses("users erase ada --yes", 1, "dm:ada:law");
+    cluster.ok("clean --timeout 1m");
+    for text in ["SECRET", "0 dm:ada:bob", "1 dm:ada:bob"] {
+        assert_eq!(files_with(&cluster, text), "", "{text}");
+    }
+    assert_ne!(files_with(&cluster, "0 dm:bob:zoe"), "");
+    cluster.kill_all();
+    cluster.start_node(0);
+    cluster.ok("status --wait 1m");
+    assert!(client(&cluster).removal_of("ada").await.unwrap().at_ms > 0);
+    assert!(cluster.ok("dm list zoe").contains("bob: kept") && !cluster.ok("topics").contains("removed"));
+}

@@ -1,0 +1,93 @@
+//! Makes one command of many calls. There is no timer: the next command gathers while the previous one is answered.
+
+use std::{
+    slice,
+    sync::{Arc, OnceLock, Weak},
+};
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+use wiber_protocol::{conversation::MAX_AT_ONCE, line::LineError};
+
+use crate::{Inner, ReadError, own_connection::OwnConnection};
+
+/// Maximum number of queued requests, each of at most 500 bytes. Further calls wait for room.
+const QUEUED: usize = 4 * MAX_AT_ONCE;
+
+/// A request of which one command can carry many.
+pub(crate) trait Gather: Sized + Send + Sync + 'static {
+    type Answer: Send;
+
+    fn line(requests: &[Self]) -> Result<Vec<u8>, LineError>;
+    fn answers(line: &str) -> Option<Vec<Self::Answer>>;
+}
+
+type Call<R> = (R, oneshot::Sender<Result<<R as Gather>::Answer, ReadError>>);
+
+/// The queue of one kind of request. Its task starts with the first call, and ends with the client.
+#[derive(Debug)]
+pub(crate) struct Gathered<R: Gather>(OnceLock<mpsc::Sender<Call<R>>>);
+
+impl<R: Gather> Gathered<R> {
+    pub(crate) fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    pub(crate) async fn ask(&self, inner: &Arc<Inner>, request: R) -> Result<R::Answer, ReadError> {
+        // An invalid request must not spoil the command of the others.
+        R::line(slice::from_ref(&request))?;
+        let queue = self.0.get_or_init(|| {
+            let (queue, calls) = mpsc::channel(QUEUED);
+            inner.runtime.spawn(serve(Arc::downgrade(inner), calls));
+            queue
+        });
+        let (answer, answered) = oneshot::channel();
+        let asking = async {
+            queue.send((request, answer)).await.ok()?;
+            answered.await.ok()
+        };
+        let answer = timeout(inner.options.read_timeout * 2, asking)
+            .await
+            .ok()
+            .flatten();
+        answer.unwrap_or_else(|| {
+            Err(ReadError::Unavailable(
+                "earlier requests were not answered in time".to_owned(),
+            ))
+        })
+    }
+}
+
+async fn serve<R: Gather>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call<R>>) {
+    let (mut connection, mut calls) = (OwnConnection::default(), Vec::new());
+    while queue.recv_many(&mut calls, MAX_AT_ONCE).await > 0
+        && let Some(inner) = client.upgrade()
+    {
+        let (requests, callers): (Vec<_>, Vec<_>) = calls.drain(..).unzip();
+        let mut together = ask(&mut connection, &inner, &requests).await.map(Vec::into_iter);
+        for (request, caller) in requests.iter().zip(callers) {
+            let answer = match &mut together {
+                Ok(answers) => Ok(answers.next().expect("each request has an answer")),
+                // The refusal may concern only one of the requests.
+                Err(ReadError::Rejected(_)) if requests.len() > 1 && !caller.is_closed() => {
+                    let alone = ask(&mut connection, &inner, slice::from_ref(request)).await;
+                    alone.map(|mut answers| answers.remove(0))
+                }
+                Err(error) => Err(error.clone()),
+            };
+            // The caller may have stopped waiting.
+            drop(caller.send(answer));
+        }
+    }
+}
+
+async fn ask<R: Gather>(
+    connection: &mut OwnConnection,
+    inner: &Inner,
+    requests: &[R],
+) -> Result<Vec<R::Answer>, ReadError> {
+    let parse = |line: &str| R::answers(line).filter(|answers| answers.len() == requests.len());
+    connection.ask(inner, &R::line(requests)?, parse).await
+}

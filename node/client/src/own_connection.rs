@@ -1,0 +1,98 @@
+//! A kept connection for commands that are safe to repeat, and that would delay others on a shared connection.
+
+use tokio::time::{sleep, timeout};
+use wiber_protocol::line::Reply;
+
+use crate::{
+    Inner, ReadError, Refusal,
+    connection_error::ConnectionError,
+    dialer::{ClusterId, Use},
+    read::Judged,
+    reasons::{Reason, Reasons},
+    refusal::is_from_old_node,
+    wire::Wire,
+};
+
+#[derive(Default)]
+pub(crate) struct OwnConnection {
+    node: Option<usize>,
+    /// `None` during a command, so that a cancelled call leaves no unread answer behind.
+    wire: Option<Wire>,
+}
+
+impl OwnConnection {
+    /// Returns the cluster that has given the last answer.
+    pub(crate) fn cluster(&self) -> Option<&ClusterId> {
+        self.wire.as_ref()?.cluster.as_ref()
+    }
+
+    /// Asks one node after the other until `parse` accepts an answer, for at most the timeout of a read. Cancel safe.
+    pub(crate) async fn ask<T>(
+        &mut self,
+        inner: &Inner,
+        line: &[u8],
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<T, ReadError> {
+        let (mut backoff, mut reasons) = (inner.backoff(), Reasons::default());
+        // A refusal is an answer, too, so it keeps the connection.
+        let definite = |line: &str| judge(line, &parse).map(Result::ok).transpose();
+        let attempts = async {
+            loop {
+                let node = inner
+                    .nodes
+                    .used_from(self.node.unwrap_or_else(|| inner.preferred()));
+                self.node = Some(inner.after(node));
+                match ask_node(inner, node, self.wire.take(), line, &definite).await? {
+                    Ok((answer, wire)) => {
+                        (self.node, self.wire) = (Some(node), Some(wire));
+                        return answer;
+                    }
+                    Err(reason) => reasons.note(node, reason),
+                }
+                if let Some(denial) = reasons.denial(inner.nodes.count()) {
+                    return Err(ReadError::Rejected(denial));
+                }
+                sleep(backoff.next()).await;
+            }
+        };
+        let answer = Box::pin(timeout(inner.options.read_timeout, attempts)).await;
+        answer.unwrap_or_else(|_| Err(ReadError::Unavailable(inner.in_words(&reasons))))
+    }
+}
+
+/// Sends `line` on `wire`, or else on a new connection to `node`.
+pub(crate) async fn ask_node<T>(
+    inner: &Inner,
+    node: usize,
+    wire: Option<Wire>,
+    line: &[u8],
+    parse: impl Fn(&str) -> Option<T>,
+) -> Judged<(T, Wire)> {
+    let asking = async {
+        let mut wire = match wire {
+            Some(wire) => wire,
+            None => Wire::connect(inner, &inner.nodes.get(node), Use::Reads).await?,
+        };
+        wire.queue_line(line);
+        Ok::<_, ConnectionError>((wire.next().await?, wire))
+    };
+    Ok(match timeout(inner.options.attempt_timeout, asking).await {
+        Ok(Ok((line, wire))) => judge(&String::from_utf8_lossy(&line), parse)?.map(|reply| (reply, wire)),
+        Ok(Err(error @ ConnectionError::Denied(_))) => Err(Reason::Said(error.to_string())),
+        Ok(Err(error)) => Err(Reason::Unreached(error.to_string())),
+        Err(_) => Err(Reason::no_answer_in_time()),
+    })
+}
+
+pub(crate) fn judge<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> Judged<T> {
+    if let Some(reply) = parse(line) {
+        return Ok(Ok(reply));
+    }
+    match Reply::parse(line) {
+        _ if is_from_old_node(line) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
+        Some(Reply::Refused { text }) if !text.starts_with("cannot_read") => {
+            Err(ReadError::Rejected(line.to_owned()))
+        }
+        _ => Ok(Err(Reason::said(line))),
+    }
+}

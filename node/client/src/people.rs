@@ -1,0 +1,178 @@
+//! Removes an application's users, erases their conversations, and follows the news of all conversations.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+use wiber_protocol::{
+    line::{ConversationQuery, LineError},
+    people::{NewsPage, NewsPosition, PeopleCommand, PeopleReply, Removal},
+};
+
+use crate::{
+    Client, DEFAULT_PUBLISH_DEADLINE, ReadError, TopicError,
+    attempts::{GaveUp, Outcome, Repeat},
+    dialer::ClusterId,
+    gathered::Gather,
+    link::Answer,
+    own_connection::{OwnConnection, judge},
+    refusal::is_from_old_node,
+};
+
+/// Why a user was not removed, or why conversations were not erased. It is safe to call again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UserError {
+    /// The name is invalid, a right is missing, or an operator must act first.
+    #[error("{}", .0.trim_start_matches("ERR ").trim_start_matches("not_removed "))]
+    Rejected(String),
+    /// No node has confirmed the change, which may have been made.
+    #[error("no node has confirmed the change, so try again: {0}")]
+    Unconfirmed(String),
+}
+
+impl From<ReadError> for UserError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Unavailable(reasons) => Self::Unconfirmed(reasons),
+            error => Self::Rejected(error.to_string()),
+        }
+    }
+}
+
+/// The name of a user whose last removal is wanted.
+#[derive(Debug)]
+pub(crate) struct RemovalOf(String);
+
+impl Gather for RemovalOf {
+    type Answer = Removal;
+
+    fn line(requests: &[Self]) -> Result<Vec<u8>, LineError> {
+        PeopleCommand::Removed(requests.iter().map(|user| user.0.clone()).collect()).line()
+    }
+
+    fn answers(line: &str) -> Option<Vec<Removal>> {
+        match PeopleReply::parse(line)? {
+            PeopleReply::Removed(removals) => Some(removals),
+            _ => None,
+        }
+    }
+}
+
+impl Client {
+    /// Makes all gateways close the sockets of an application's user, and refuse the tokens that were issued until now. Returns
+    /// that time in Unix milliseconds.
+    ///
+    /// A token's `iat` has whole seconds. So the call waits for the next second, and a token that is signed after it is valid.
+    pub async fn remove_user(&self, user: &str) -> Result<i64, UserError> {
+        let line = PeopleCommand::Remove(user.to_owned())
+            .line()
+            .map_err(ReadError::from)?;
+        let outcome =
+            |Answer { reply, .. }: &Answer, _| match judge(reply, |line| RemovalOf::answers(line)?.pop()) {
+                Ok(Ok(removal)) => Outcome::Done(Ok(removal.at_ms)),
+                Ok(Err(reason)) if is_from_old_node(reply) => Outcome::NotDone { reason, hint: None },
+                Ok(Err(_)) => self.inner.judge_failure(reply),
+                Err(error) => Outcome::Done(Err(error)),
+            };
+        let until = Instant::now() + DEFAULT_PUBLISH_DEADLINE;
+        let at_ms = match self
+            .inner
+            .retry_until(&line.into(), Repeat::Idempotent, until, outcome)
+            .await
+        {
+            Ok(removed) => removed?,
+            Err(GaveUp::Denied(reason)) => return Err(UserError::Rejected(reason)),
+            Err(GaveUp::Unknown(reasons) | GaveUp::Unavailable(reasons)) => {
+                return Err(UserError::Unconfirmed(reasons));
+            }
+        };
+        sleep(Duration::from_millis(1_000 - at_ms.unsigned_abs() % 1_000)).await;
+        Ok(at_ms)
+    }
+
+    /// Returns the last removal of a user, with a strong read that concurrent calls share.
+    pub async fn removal_of(&self, user: &str) -> Result<Removal, ReadError> {
+        self.inner
+            .removals
+            .ask(&self.inner, RemovalOf(user.to_owned()))
+            .await
+    }
+
+    /// Deletes all conversations of a person, with the messages and read markers of both sides, and returns their number. If a
+    /// conversation is protected, the others are deleted, and the error names it.
+    pub async fn erase_conversations(&self, person: &str) -> Result<u64, UserError> {
+        // A list silently leaves out what the caller may not read. This call fails unless the caller may read everything.
+        self.removal_of(person).await?;
+        let (mut query, mut erased, mut protected) = (ConversationQuery::new(person), 0, None);
+        // A new message moves its conversation to the top of the list, so a second pass follows.
+        for _ in 0..2 {
+            loop {
+                let page = self.conversations(&query).await?;
+                let deletions: Vec<_> = page
+                    .conversations
+                    .iter()
+                    .map(|each| self.delete_topic(&each.topic))
+                    .collect();
+                for (deleted, each) in join_all(deletions).await.into_iter().zip(&page.conversations) {
+                    match deleted {
+                        Ok(_) => erased += 1,
+                        Err(TopicError::Rejected(reason)) => return Err(UserError::Rejected(reason)),
+                        Err(error @ TopicError::DeleteDenied) => {
+                            protected = Some(format!("{error}: {}", each.topic));
+                        }
+                        Err(error) => return Err(UserError::Unconfirmed(error.to_string())),
+                    }
+                }
+                query.after = page.next_after;
+                if query.after.is_none() {
+                    break;
+                }
+            }
+        }
+        protected.map_or(Ok(erased), |reason| Err(UserError::Rejected(reason)))
+    }
+
+    /// Follows the changes of all conversations, and the removals of users, over one connection.
+    pub fn follow_news(&self) -> NewsFeed {
+        NewsFeed {
+            client: self.clone(),
+            connection: OwnConnection::default(),
+            position: None,
+            cluster: None,
+        }
+    }
+}
+
+/// The news of a cluster; made by [`Client::follow_news`].
+pub struct NewsFeed {
+    client: Client,
+    connection: OwnConnection,
+    position: Option<NewsPosition>,
+    /// The cluster in which `position` is valid.
+    cluster: Option<ClusterId>,
+}
+
+impl NewsFeed {
+    /// Returns the next page, which is empty after a second without news. The feed begins at its first page, which is empty, too.
+    /// After an error, the next call goes on at the same position. Cancel safe.
+    pub async fn next(&mut self) -> Result<NewsPage, ReadError> {
+        let mut page = self.ask(self.position).await?;
+        if self.position.is_some() && self.connection.cluster() != self.cluster.as_ref() {
+            page = self.ask(None).await?;
+            (page.lost, page.next.removals) = (true, 0);
+        }
+        (self.position, self.cluster) = (Some(page.next), self.connection.cluster().cloned());
+        Ok(page)
+    }
+
+    async fn ask(&mut self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
+        let parse = |line: &str| match PeopleReply::parse(line)? {
+            PeopleReply::News(page) => Some(page),
+            _ => None,
+        };
+        self.connection
+            .ask(&self.client.inner, &PeopleCommand::News(after).line()?, parse)
+            .await
+    }
+}

@@ -1,0 +1,131 @@
+//! Exchanges texts with other clients through all nodes at once, without the log.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+
+use bytes::Bytes;
+use tokio::{
+    sync::{broadcast, mpsc},
+    task::JoinSet,
+    time::sleep,
+};
+use wiber_protocol::{
+    line::LineError,
+    people::{PeopleCommand, PeopleReply},
+};
+
+use crate::{Client, Inner, connection_error::ConnectionError, dialer::Use, nodes::Node, wire::Wire};
+
+/// Maximum number of waiting texts in each direction, which is 8 MiB. Beyond it, the oldest outgoing texts are lost for a slow
+/// node, and incoming ones wait at the nodes.
+const BACKLOG: usize = 256;
+/// Maximum number of texts that a node has not confirmed. Further texts wait in the backlog.
+const UNCONFIRMED: usize = 32;
+
+/// A connection to every node; made by [`Client::relay`]. A text arrives once through each node that both sides reach, in order for
+/// each node, and it can be lost. So senders must number their texts.
+pub struct Relay {
+    client: Client,
+    outgoing: broadcast::Sender<Bytes>,
+    arrivals: mpsc::Sender<String>,
+    incoming: mpsc::Receiver<String>,
+    /// The task of each node, by the node's position. A set aborts its task when it is dropped.
+    tasks: BTreeMap<usize, JoinSet<()>>,
+}
+
+impl Client {
+    /// Joins the relay on which gateways exchange presence and typing.
+    #[doc(hidden)]
+    pub fn relay(&self) -> Relay {
+        let (arrivals, incoming) = mpsc::channel(BACKLOG);
+        Relay {
+            client: self.clone(),
+            outgoing: broadcast::Sender::new(BACKLOG),
+            arrivals,
+            incoming,
+            tasks: BTreeMap::new(),
+        }
+    }
+}
+
+impl Relay {
+    /// Sends a text, and connects to the nodes that are new since the last call.
+    pub fn send(&mut self, text: String) -> Result<(), LineError> {
+        let inner = &self.client.inner;
+        let positions = std::iter::successors(Some(inner.preferred()), |node| Some(inner.after(*node)));
+        for at in positions.take(inner.nodes.count()) {
+            self.tasks.entry(at).or_insert_with(|| {
+                JoinSet::from_iter([stay_connected(
+                    inner.clone(),
+                    at,
+                    self.outgoing.subscribe(),
+                    self.arrivals.clone(),
+                )])
+            });
+        }
+        // Sending cannot fail, because each task keeps its receiver.
+        drop(self.outgoing.send(PeopleCommand::Relay(text).line()?.into()));
+        Ok(())
+    }
+
+    /// Waits for a text of another client. Cancel safe.
+    pub async fn next(&mut self) -> String {
+        // The channel stays open, because this relay has one of its senders.
+        self.incoming.recv().await.unwrap_or_default()
+    }
+}
+
+async fn stay_connected(
+    inner: Arc<Inner>,
+    at: usize,
+    mut outgoing: broadcast::Receiver<Bytes>,
+    arrivals: mpsc::Sender<String>,
+) {
+    let (node, mut has_warned) = (inner.nodes.get(at), false);
+    while node
+        .is_used
+        .subscribe()
+        .wait_for(|is_used| *is_used)
+        .await
+        .is_ok()
+    {
+        let Err(error) = exchange(&inner, &node, &mut outgoing, &arrivals).await;
+        if error.to_string().contains("forbidden") && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!("{} does not relay presence and typing: {error}", node.spec.id);
+        } else {
+            tracing::debug!("{} does not relay presence and typing: {error}", node.spec.id);
+        }
+        sleep(inner.options.backoff_max).await;
+        outgoing = outgoing.resubscribe();
+    }
+}
+
+async fn exchange(
+    inner: &Inner,
+    node: &Node,
+    outgoing: &mut broadcast::Receiver<Bytes>,
+    arrivals: &mpsc::Sender<String>,
+) -> Result<Infallible, ConnectionError> {
+    let (mut wire, mut unconfirmed) = (Wire::connect(inner, node, Use::Reads).await?, 1_usize);
+    wire.queue_line(&PeopleCommand::Listen.line()?);
+    loop {
+        tokio::select! {
+            biased;
+            // After an error, texts are lost. The receivers notice that by their numbers.
+            line = outgoing.recv(), if unconfirmed < UNCONFIRMED => if let Ok(line) = line {
+                wire.queue_line(&line);
+                unconfirmed += 1;
+            },
+            line = wire.next() => {
+                let line = line?;
+                let line = str::from_utf8(&line)?;
+                match PeopleReply::parse(line) {
+                    Some(PeopleReply::Relaying) => unconfirmed = unconfirmed.saturating_sub(1),
+                    Some(PeopleReply::Relayed(text)) => {
+                        arrivals.send(text).await.map_err(|_| ConnectionError::ClientDropped)?;
+                    }
+                    _ => return Err(ConnectionError::of_answer(line)),
+                }
+            }
+        }
+    }
+}

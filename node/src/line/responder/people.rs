@@ -1,0 +1,76 @@
+//! Answers `NEWS`, `REMOVE`, `REMOVED` and `RELAY`.
+
+use std::sync::Arc;
+
+use wiber_broker::{NotStored, ReadError, RelayListener, platform::runtime};
+use wiber_protocol::people::{PeopleCommand, PeopleReply};
+
+use super::{Delivery, Disconnected, Responder, Subscribed};
+use crate::line::{
+    refusals,
+    subscription::{Form, Subscription},
+};
+
+/// The name of the listener among a connection's subscriptions. No topic has it, because of the spaces.
+const LISTENER: &str = "presence and typing";
+
+impl Responder<'_> {
+    pub(super) async fn people(&mut self, command: PeopleCommand) -> Result<(), Disconnected> {
+        let session = self.session;
+        let read = match command {
+            PeopleCommand::News(after) => self.wait(session.news(after)).await?.map(PeopleReply::News),
+            PeopleCommand::Removed(people) => self
+                .wait(session.removals(&people))
+                .await?
+                .map(PeopleReply::Removed),
+            PeopleCommand::Listen => self.listen(),
+            PeopleCommand::Relay(text) => session
+                .relay(text)
+                .map(|()| PeopleReply::Relaying)
+                .map_err(Into::into),
+            PeopleCommand::Remove(person) => {
+                let removed = self.wait(session.remove_user(&person)).await?;
+                self.answer_people(removed.map(|removal| PeopleReply::Removed(vec![removal])));
+                return Ok(());
+            }
+        };
+        self.answer_people(read.map_err(Into::into));
+        Ok(())
+    }
+
+    fn answer_people(&mut self, result: Result<PeopleReply, NotStored>) {
+        match result {
+            Ok(reply) => reply.write(&mut self.out),
+            Err(error) => self.refuse_storing(error, "not_removed", "the removed users"),
+        }
+    }
+
+    fn listen(&mut self) -> Result<PeopleReply, ReadError> {
+        let (listener, key) = (
+            self.session.listen_to_relay()?,
+            (LISTENER.to_owned(), Form::Record),
+        );
+        let subscription = self.next_subscription(key.clone());
+        let subscribed = Subscribed {
+            number: subscription.number,
+            task: runtime::spawn(send_texts(listener, subscription)).abort_handle(),
+            membership: None,
+        };
+        self.subscriptions.insert(key, subscribed);
+        Ok(PeopleReply::Relaying)
+    }
+}
+
+async fn send_texts(mut listener: RelayListener, subscription: Subscription) -> Option<()> {
+    loop {
+        let reply = PeopleReply::Relayed(listener.next().await);
+        let delivery = Delivery {
+            key: subscription.key.clone(),
+            number: subscription.number,
+            page: Some(Arc::new(refusals::written(|out| reply.write(out)))),
+            on_send: None,
+            last: false,
+        };
+        subscription.deliveries.send(delivery).await?;
+    }
+}

@@ -1,0 +1,272 @@
+//! What the gateways of a cluster know together about an application's users: the news of their conversations, who was removed,
+//! and who is present or typing. The number of connections to the nodes does not depend on the number of users.
+
+mod presence;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use wiber_client::Client;
+pub(crate) use wiber_protocol::people::News;
+use wiber_protocol::{
+    conversation::{people_of, sorted_topic},
+    people::{NewsPage, Removal},
+};
+
+pub(crate) use self::presence::Who;
+use self::presence::{BEAT, NoticeKind, Presence};
+
+/// News and presence gather for this long, so a busy gateway makes at most 50 rounds of each a second.
+const PAUSE: Duration = Duration::from_millis(20);
+/// Maximum number of frames in a round, which is 6 MB a second. Further changes of presence wait.
+const FRAMES_PER_ROUND: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a user waits for the first contact between this gateway and the cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Something that the sockets of this gateway may have to learn.
+#[derive(Clone, Copy)]
+pub(crate) enum Event<'a> {
+    /// A conversation of `user` has changed.
+    News {
+        user: &'a str,
+        news: &'a News,
+    },
+    /// News is missing, so all users must list their conversations again.
+    NewsLost,
+    /// Users were removed. [`People::is_removed`] tells which.
+    Removal,
+    Join {
+        channel: &'a str,
+        who: &'a Who,
+    },
+    Leave {
+        channel: &'a str,
+        who: &'a Who,
+    },
+    Typing {
+        channel: &'a str,
+        who: &'a Who,
+        data: &'a str,
+    },
+}
+
+/// The proof that a user's token was newer than the user's last removal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admission {
+    key: [u8; 16],
+    removed_ms: i64,
+}
+
+impl From<&Removal> for Admission {
+    fn from(removal: &Removal) -> Self {
+        let hash = blake3::hash(removal.key.as_bytes());
+        Self {
+            key: std::array::from_fn(|at| hash.as_bytes()[at]),
+            removed_ms: removal.at_ms,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotAdmitted {
+    Removed,
+    /// No current node has answered, so the user may have been removed.
+    Unavailable,
+}
+
+/// Dropping this ends its tasks.
+pub(crate) struct People {
+    shared: Arc<Shared>,
+    _tasks: JoinSet<()>,
+}
+
+struct Shared {
+    client: Client,
+    /// The times of the removals since this gateway started. The cluster limits the number of removed users.
+    removals: Mutex<HashMap<[u8; 16], i64>>,
+    /// Whether the feed of news has its first position.
+    follows_news: watch::Sender<bool>,
+    presence: Mutex<Presence>,
+    presence_changed: Notify,
+}
+
+/// A socket's presence in a channel. Dropping it leaves the channel.
+pub(crate) struct Present {
+    shared: Arc<Shared>,
+    number: u64,
+}
+
+impl Drop for Present {
+    fn drop(&mut self) {
+        self.shared.presence.lock().leave(self.number);
+        self.shared.presence_changed.notify_one();
+    }
+}
+
+type Sink = Arc<dyn Fn(Event<'_>) + Send + Sync>;
+
+impl People {
+    /// Starts the tasks. Only they call `sink`, and they hold no lock meanwhile. It must not block.
+    pub(crate) fn start(client: Client, sink: impl Fn(Event<'_>) + Send + Sync + 'static) -> Self {
+        let shared = Arc::new(Shared {
+            client,
+            removals: Mutex::default(),
+            follows_news: watch::Sender::new(false),
+            presence: Mutex::new(Presence::new(rand::random())),
+            presence_changed: Notify::new(),
+        });
+        let (mut tasks, sink): (_, Sink) = (JoinSet::new(), Arc::new(sink));
+        tasks.spawn(shared.clone().follow_news(sink.clone()));
+        tasks.spawn(shared.clone().exchange_presence(sink));
+        Self {
+            shared,
+            _tasks: tasks,
+        }
+    }
+
+    /// Checks a token's `iat` against the user's last removal. The sink gets all news and removals that come after this call.
+    pub(crate) async fn admit(&self, user: &str, iat_s: Option<i64>) -> Result<Admission, NotAdmitted> {
+        let mut follows = self.shared.follows_news.subscribe();
+        if timeout(START_TIMEOUT, follows.wait_for(|follows| *follows))
+            .await
+            .is_err()
+        {
+            return Err(NotAdmitted::Unavailable);
+        }
+        let removal = Box::pin(self.shared.client.removal_of(user))
+            .await
+            .map_err(|error| {
+                tracing::debug!("cannot check whether a user was removed: {error}");
+                NotAdmitted::Unavailable
+            })?;
+        let mut admission = Admission::from(&removal);
+        admission.removed_ms = admission.removed_ms.max(self.removed_ms(&admission));
+        let is_valid = admission.removed_ms == 0
+            || iat_s.is_some_and(|iat_s| iat_s.saturating_mul(1_000) > admission.removed_ms);
+        is_valid.then_some(admission).ok_or(NotAdmitted::Removed)
+    }
+
+    /// Returns whether the user was removed after the admission.
+    pub(crate) fn is_removed(&self, admission: &Admission) -> bool {
+        self.removed_ms(admission) > admission.removed_ms
+    }
+
+    fn removed_ms(&self, admission: &Admission) -> i64 {
+        self.shared
+            .removals
+            .lock()
+            .get(&admission.key)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    pub(crate) fn join(&self, channel: &str, who: &Arc<Who>) -> Present {
+        let number = self.shared.presence.lock().join(channel, who);
+        self.shared.presence_changed.notify_one();
+        Present {
+            shared: self.shared.clone(),
+            number,
+        }
+    }
+
+    /// Returns the sockets of all gateways that are in a channel.
+    pub(crate) fn presence(&self, channel: &str) -> Vec<Arc<Who>> {
+        self.shared.presence.lock().of(channel)
+    }
+
+    pub(crate) fn typing(&self, channel: &str, who: &Arc<Who>, data: &str) {
+        self.shared.presence.lock().typing(channel, who, data);
+        self.shared.presence_changed.notify_one();
+    }
+}
+
+impl Shared {
+    async fn follow_news(self: Arc<Self>, sink: Sink) {
+        let (mut feed, mut failures) = (self.client.follow_news(), 0_u64);
+        loop {
+            match feed.next().await {
+                Ok(page) => {
+                    failures = 0;
+                    self.follows_news.send_replace(true);
+                    self.announce(&page, &sink);
+                    sleep(PAUSE).await;
+                }
+                Err(error) => {
+                    failures += 1;
+                    // A single failure is usual while the nodes start or elect.
+                    if failures == 2 {
+                        tracing::warn!(
+                            "users cannot connect, and get no news of their conversations: {error}"
+                        );
+                    }
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn announce(&self, page: &NewsPage, sink: &Sink) {
+        for Admission { key, removed_ms } in page.removals.iter().map(Admission::from) {
+            let mut removals = self.removals.lock();
+            let known = removals.entry(key).or_default();
+            *known = removed_ms.max(*known);
+        }
+        if !page.removals.is_empty() {
+            sink(Event::Removal);
+        }
+        if page.lost {
+            tracing::warn!("this gateway has missed news of conversations; its users will list them again");
+            sink(Event::NewsLost);
+        }
+        for news in &page.news {
+            // Only the sorted spelling of a conversation gives its people any right.
+            if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
+                for user in &people[usize::from(people[0] == people[1])..] {
+                    sink(Event::News { user, news });
+                }
+            }
+        }
+    }
+
+    async fn exchange_presence(self: Arc<Self>, sink: Sink) {
+        let (mut relay, mut next_round) = (self.client.relay(), Instant::now());
+        loop {
+            let now = Instant::now();
+            if now >= next_round {
+                self.presence.lock().forget_silent(now);
+                for frame in
+                    std::iter::from_fn(|| self.presence.lock().next_frame(now)).take(FRAMES_PER_ROUND)
+                {
+                    next_round = now + PAUSE;
+                    if let Err(error) = relay.send(frame) {
+                        tracing::warn!("a frame of presence was not sent: {error}");
+                    }
+                }
+            }
+            let notices = self.presence.lock().take_notices();
+            for (seat, kind) in &notices {
+                let (channel, who) = (&*seat.channel, &*seat.who);
+                sink(match kind {
+                    NoticeKind::Join => Event::Join { channel, who },
+                    NoticeKind::Leave => Event::Leave { channel, who },
+                    NoticeKind::Typing(data) => Event::Typing { channel, who, data },
+                });
+                tokio::task::consume_budget().await;
+            }
+            tokio::select! {
+                text = relay.next() => match serde_json::from_str(&text) {
+                    Ok(frame) => self.presence.lock().receive(frame, Instant::now()),
+                    Err(error) => tracing::debug!("a relayed text is no frame of presence: {error}"),
+                },
+                () = self.presence_changed.notified() => {}
+                () = sleep(if now < next_round { next_round - now } else { BEAT }) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! Who is in which channel, on all gateways. No I/O and no clock.
+//!
+//! Each gateway owns the seats of its sockets, and sends their changes in numbered frames. A frame arrives once through each node,
+//! and its number removes the copies. A gateway that misses a number asks the sender for a *listing* of all its seats. The seats of
+//! a silent gateway end by themselves.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wiber_protocol::people::MAX_RELAYED_BYTES;
+
+/// An idle gateway sends an empty frame after this time.
+pub(super) const BEAT: Duration = Duration::from_secs(1);
+/// The seats of a gateway end when it has been silent for this long.
+const SILENCE: Duration = Duration::from_secs(8);
+/// A frame takes no further change at this size. The other half is room for its last change and its head.
+const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
+/// Maximum number of gateways that one frame asks for a listing. The others are asked later.
+const MAX_WANTED: usize = 64;
+/// Maximum size of the unsent changes. Beyond it they are dropped, and the other gateways ask for a listing.
+const MAX_UNSENT_BYTES: usize = 8 << 20;
+/// Typing is dropped while this many bytes of changes or notices wait, because it would arrive too late.
+const BUSY_BYTES: usize = 1 << 20;
+/// Maximum size of the waiting notices, and of the seats of one other gateway. Further ones are left out, with a warning.
+const MAX_KEPT_BYTES: usize = 128 << 20;
+/// The estimated size of a seat in the maps, without its texts.
+const SEAT_BYTES: usize = 300;
+
+/// One socket of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Who {
+    pub user: String,
+    pub client: String,
+    /// The token's claim `info`, as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub info: Option<String>,
+}
+
+/// A socket in a channel.
+#[derive(Clone)]
+pub(super) struct Seat {
+    pub channel: Arc<str>,
+    pub who: Arc<Who>,
+}
+
+impl Seat {
+    fn new(channel: &str, who: impl Into<Arc<Who>>) -> Self {
+        Self {
+            channel: channel.into(),
+            who: who.into(),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let Who { user, client, info } = &*self.who;
+        SEAT_BYTES + self.channel.len() + user.len() + client.len() + info.as_ref().map_or(0, String::len)
+    }
+
+    fn joining(&self, number: u64) -> Change {
+        Change::Join(number, self.channel.to_string(), Who::clone(&self.who))
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum NoticeKind {
+    Join,
+    Leave,
+    Typing(String),
+}
+
+#[derive(Deserialize)]
+pub(super) struct Frame {
+    gateway: u64,
+    number: u64,
+    /// The gateways whose listing the sender needs.
+    wants: Vec<u64>,
+    changes: Vec<Change>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Change {
+    /// The number of a seat, its channel and its socket.
+    Join(u64, String, Who),
+    Leave(u64),
+    /// The channel, the socket and its data.
+    Typing(String, Who, String),
+    /// Each seat of the sender has a `Join` between these two.
+    BeginListing,
+    EndListing,
+}
+
+impl Change {
+    fn json(&self) -> String {
+        serde_json::to_string(self).expect("JSON can represent every change")
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Knowledge {
+    Complete,
+    /// A frame is missing.
+    Incomplete,
+    /// No frame is missing since a listing began.
+    Listing,
+}
+
+/// Another gateway.
+struct Peer {
+    last_frame: u64,
+    heard: Instant,
+    knowledge: Knowledge,
+    /// The number of listings that have begun.
+    listings: u64,
+    /// Each seat with the value of `listings` at its last `Join`.
+    seats: BTreeMap<u64, (Seat, u64)>,
+    bytes: usize,
+}
+
+/// The seats of all gateways, and what this gateway's sockets must learn of them.
+#[derive(Default)]
+struct Channels {
+    /// The key is the channel, the gateway and the number of the seat.
+    seats: BTreeMap<(Arc<str>, u64, u64), Arc<Who>>,
+    notices: Vec<(Seat, NoticeKind)>,
+    notice_bytes: usize,
+    has_warned: bool,
+}
+
+impl Channels {
+    fn add(&mut self, gateway: u64, number: u64, seat: Seat) {
+        self.seats
+            .insert((seat.channel.clone(), gateway, number), seat.who.clone());
+        self.tell(seat, NoticeKind::Join);
+    }
+
+    fn remove(&mut self, gateway: u64, number: u64, seat: Seat) {
+        self.seats.remove(&(seat.channel.clone(), gateway, number));
+        self.tell(seat, NoticeKind::Leave);
+    }
+
+    fn typing(&mut self, seat: Seat, data: String) {
+        if self.notice_bytes < BUSY_BYTES {
+            self.notice_bytes += data.len();
+            self.tell(seat, NoticeKind::Typing(data));
+        }
+    }
+
+    fn tell(&mut self, seat: Seat, kind: NoticeKind) {
+        if self.has_room(self.notice_bytes) {
+            self.notice_bytes += seat.bytes();
+            self.notices.push((seat, kind));
+        }
+    }
+
+    fn has_room(&mut self, kept_bytes: usize) -> bool {
+        if kept_bytes >= MAX_KEPT_BYTES && !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                "presence is incomplete, because one gateway has too many subscriptions; add a gateway"
+            );
+        }
+        kept_bytes < MAX_KEPT_BYTES
+    }
+}
+
+impl Peer {
+    fn apply(&mut self, gateway: u64, change: Change, channels: &mut Channels) {
+        let mut ended = Vec::new();
+        match change {
+            Change::Join(number, channel, who) => {
+                if let Some((_, listings)) = self.seats.get_mut(&number) {
+                    *listings = self.listings;
+                } else if channels.has_room(self.bytes) {
+                    let seat = Seat::new(&channel, who);
+                    self.bytes += seat.bytes();
+                    self.seats.insert(number, (seat.clone(), self.listings));
+                    channels.add(gateway, number, seat);
+                }
+            }
+            Change::Leave(number) => ended.extend(self.seats.remove_entry(&number)),
+            Change::Typing(channel, who, data) => channels.typing(Seat::new(&channel, who), data),
+            Change::BeginListing => (self.knowledge, self.listings) = (Knowledge::Listing, self.listings + 1),
+            Change::EndListing if self.knowledge == Knowledge::Listing => {
+                self.knowledge = Knowledge::Complete;
+                ended.extend(
+                    self.seats
+                        .extract_if(.., |_, (_, listings)| *listings < self.listings),
+                );
+            }
+            Change::EndListing => {}
+        }
+        for (number, (seat, _)) in ended {
+            self.bytes -= seat.bytes();
+            channels.remove(gateway, number, seat);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Presence {
+    /// A random number, which is new at each start.
+    gateway: u64,
+    channels: Channels,
+    peers: BTreeMap<u64, Peer>,
+    own: BTreeMap<u64, Seat>,
+    last_seat: u64,
+    last_frame: u64,
+    /// When the next frame is due without a change. `None` means now.
+    next_beat: Option<Instant>,
+    /// Changes, as JSON.
+    unsent: VecDeque<String>,
+    unsent_bytes: usize,
+    /// During a listing, the number of the last listed seat.
+    listed: Option<u64>,
+}
+
+impl Presence {
+    pub(super) fn new(gateway: u64) -> Self {
+        Self {
+            gateway,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a seat, and returns its number.
+    pub(super) fn join(&mut self, channel: &str, who: &Arc<Who>) -> u64 {
+        self.last_seat += 1;
+        let (number, seat) = (self.last_seat, Seat::new(channel, who.clone()));
+        self.send(|| seat.joining(number));
+        self.own.insert(number, seat.clone());
+        self.channels.add(self.gateway, number, seat);
+        number
+    }
+
+    pub(super) fn leave(&mut self, number: u64) {
+        if let Some(seat) = self.own.remove(&number) {
+            self.send(|| Change::Leave(number));
+            self.channels.remove(self.gateway, number, seat);
+        }
+    }
+
+    pub(super) fn typing(&mut self, channel: &str, who: &Arc<Who>, data: &str) {
+        if self.unsent_bytes < BUSY_BYTES {
+            self.send(|| Change::Typing(channel.to_owned(), Who::clone(who), data.to_owned()));
+        }
+        self.channels
+            .typing(Seat::new(channel, who.clone()), data.to_owned());
+    }
+
+    pub(super) fn of(&self, channel: &str) -> Vec<Arc<Who>> {
+        let channel = Arc::<str>::from(channel);
+        let seats = self
+            .channels
+            .seats
+            .range((channel.clone(), 0, 0)..=(channel, u64::MAX, u64::MAX));
+        seats.map(|(_, who)| who.clone()).collect()
+    }
+
+    pub(super) fn take_notices(&mut self) -> Vec<(Seat, NoticeKind)> {
+        self.channels.notice_bytes = 0;
+        std::mem::take(&mut self.channels.notices)
+    }
+
+    /// Queues a change. A gateway that is alone or overloaded skips a frame's number instead, so that listeners notice the loss.
+    fn send(&mut self, change: impl FnOnce() -> Change) {
+        if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
+            (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);
+            self.last_frame += 1;
+        } else {
+            let json = change().json();
+            self.unsent_bytes += json.len();
+            self.unsent.push_back(json);
+        }
+    }
+
+    fn next_change(&mut self) -> Option<String> {
+        if let Some(json) = self.unsent.pop_front() {
+            self.unsent_bytes -= json.len();
+            return Some(json);
+        }
+        let next = self.own.range(self.listed? + 1..).next();
+        self.listed = next.map(|(number, _)| *number);
+        Some(
+            next.map_or(Change::EndListing, |(number, seat)| seat.joining(*number))
+                .json(),
+        )
+    }
+
+    /// Returns the JSON of the next [`Frame`], if one is due.
+    pub(super) fn next_frame(&mut self, now: Instant) -> Option<String> {
+        let mut changes = String::new();
+        while changes.len() < FRAME_BYTES
+            && let Some(change) = self.next_change()
+        {
+            changes.extend([if changes.is_empty() { "" } else { "," }, &change]);
+        }
+        if changes.is_empty() && self.next_beat.is_some_and(|due| now < due) {
+            return None;
+        }
+        (self.next_beat, self.last_frame) = (Some(now + BEAT), self.last_frame + 1);
+        let incomplete = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.knowledge == Knowledge::Incomplete);
+        let wants: serde_json::Value = incomplete.map(|(gateway, _)| *gateway).take(MAX_WANTED).collect();
+        Some(format!(
+            r#"{{"gateway":{},"number":{},"wants":{wants},"changes":[{changes}]}}"#,
+            self.gateway, self.last_frame
+        ))
+    }
+
+    pub(super) fn receive(&mut self, frame: Frame, now: Instant) {
+        // A gateway hears itself if a node passes on a late frame of its previous connection.
+        if frame.gateway == self.gateway {
+            return;
+        }
+        let peer = self.peers.entry(frame.gateway).or_insert_with(|| {
+            self.next_beat = None;
+            Peer {
+                last_frame: 0,
+                heard: now,
+                knowledge: Knowledge::Complete,
+                listings: 0,
+                seats: BTreeMap::new(),
+                bytes: 0,
+            }
+        });
+        match frame.number.saturating_sub(peer.last_frame) {
+            0 => return,
+            1 => {}
+            _ => (peer.knowledge, self.next_beat) = (Knowledge::Incomplete, None),
+        }
+        (peer.last_frame, peer.heard) = (frame.number, now);
+        for change in frame.changes {
+            peer.apply(frame.gateway, change, &mut self.channels);
+        }
+        if self.listed.is_none() && frame.wants.contains(&self.gateway) {
+            self.listed = Some(0);
+            self.send(|| Change::BeginListing);
+        }
+    }
+
+    pub(super) fn forget_silent(&mut self, now: Instant) {
+        for (gateway, peer) in self.peers.extract_if(.., |_, peer| now > peer.heard + SILENCE) {
+            for (number, (seat, _)) in peer.seats {
+                self.channels.remove(gateway, number, seat);
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs three gateways over links that lose and repeat frames.
+
+use std::collections::BTreeSet;
+
+use rand::{prelude::*, rngs::StdRng};
+
+use super::*;
+
+fn who(client: u32) -> Arc<Who> {
+    Arc::new(Who {
+        user: "ada".into(),
+        client: client.to_string(),
+        info: Some("\"".repeat(1_024)),
+    })
+}
+
+/// Lets each gateway send one frame, of which each gateway receives `copies`.
+fn exchange(all: &mut [Presence], now: Instant, mut copies: impl FnMut() -> u32) {
+    for from in 0..all.len() {
+        all[from].forget_silent(now);
+        let Some(frame) = all[from].next_frame(now) else {
+            continue;
+        };
+        assert!(frame.len() <= MAX_RELAYED_BYTES);
+        for to in &mut *all {
+            (0..copies()).for_each(|_| to.receive(serde_json::from_str(&frame).unwrap(), now));
+        }
+    }
+}
+
+#[test]
+fn after_lost_frames_and_restarts_all_gateways_agree_and_their_notices_add_up() {
+    for seed in 0..20 {
+        let (mut random, mut now) = (StdRng::seed_from_u64(seed), Instant::now());
+        let mut all = [1_000, 1_001, 1_002].map(Presence::new);
+        for step in 0..150 {
+            let gateway = &mut all[random.random_range(0..3)];
+            match random.random_range(0..60) {
+                0 => *gateway = Presence::new(step.into()),
+                1..30 => gateway.leave(random.random_range(0..=gateway.last_seat)),
+                _ => drop(gateway.join("room", &who(step))),
+            }
+            now += BEAT;
+            exchange(&mut all, now, || random.random_range(0..3));
+        }
+        for _ in 0..20 {
+            now += BEAT;
+            exchange(&mut all, now, || 1);
+        }
+        let seats = all.iter().flat_map(|gateway| gateway.own.values());
+        let expected: BTreeSet<_> = seats.map(|seat| seat.who.client.clone()).collect();
+        for gateway in &mut all {
+            let mut told = BTreeSet::new();
+            for (seat, kind) in gateway.take_notices() {
+                assert!(match kind {
+                    NoticeKind::Join => told.insert(seat.who.client.clone()),
+                    _ => told.remove(&seat.who.client),
+                });
+            }
+            assert_eq!(
+                (&told, gateway.of("room").len()),
+                (&expected, expected.len()),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn typing_arrives_once_and_a_crowd_beyond_the_queue_arrives_by_a_listing() {
+    let (mut all, now) = ([1, 2].map(Presence::new), Instant::now());
+    exchange(&mut all, now, || 3);
+    all[0].typing("room", &who(0), "{}");
+    exchange(&mut all, now, || 3);
+    assert_eq!(all[1].take_notices().len(), 1);
+    for client in 0..4_100 {
+        all[0].join("room", &who(client));
+    }
+    assert!(all[0].unsent.len() < 1_000);
+    (0..700).for_each(|_| exchange(&mut all, now, || 1));
+    assert_eq!((all[1].of("room").len(), all[1].of("roo").len()), (4_100, 0));
+}
