@@ -35,6 +35,7 @@ from .handle import JobHandle
 from .job import Job, current_job
 from .message import JobOptions, Message, Record
 from .middleware import Middleware, NewJob, use
+from .people import conversation, user_token
 from .queues import Queue
 from .records import Attempt, JobRecord, JobSummary, Steered, StepRecord
 from .runner import run
@@ -92,9 +93,11 @@ __all__ = [
     "Worker",
     "WorkerOptions",
     "WorkerStopped",
+    "conversation",
     "current_job",
     "default_client",
     "outbox",
     "run",
     "use",
+    "user_token",
 ]

@@ -2,6 +2,7 @@
 
 export type { Child, Children, ChildSource } from "./children.js";
 export { Client, type ClientOptions, defaultClient, type Published } from "./client.js";
+export { conversation } from "./conversation.js";
 export * from "./errors.js";
 export { JobHandle, type WaitOptions } from "./handle.js";
 export { Job, type JoinOptions, type SignalWaitOptions } from "./job.js";
@@ -34,4 +35,5 @@ export type { Schedule, ScheduleOptions, ScheduleRun } from "./schedules.js";
 export type { Schema } from "./schema.js";
 export { type SubscribeOptions, Subscription } from "./subscription.js";
 export type { AnyTask, Task, TaskJobOptions, TaskOptions } from "./task.js";
+export { type UserTokenOptions, userToken } from "./token.js";
 export { type Handler, Worker, type WorkerOptions } from "./worker.js";

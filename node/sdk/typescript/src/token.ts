@@ -1,0 +1,32 @@
+/** Signs the tokens of an application's users. */
+
+import { createHmac } from "node:crypto";
+import { checkPerson } from "./conversation.js";
+
+const MIN_SECRET_BYTES = 32;
+
+export interface UserTokenOptions {
+  /** How long the token is valid. The default is one hour. */
+  ttlMs?: number;
+  /** Further claims, such as `caps` or `info`. */
+  claims?: Record<string, unknown>;
+}
+
+/** Signs the token with which `user` connects to a gateway's `--app-port`. `secret` is one line of its `--app-secret-file`. */
+export function userToken(user: string, secret: string | Uint8Array, options: UserTokenOptions = {}): string {
+  checkPerson(user);
+  const { ttlMs = 3_600_000, claims, ...others } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown) throw new TypeError(`userToken has no option ${unknown}; a claim goes into the option claims`);
+  const key = (typeof secret === "string" ? secret : new TextDecoder().decode(secret)).trim();
+  if (Buffer.byteLength(key) < MIN_SECRET_BYTES || key.includes("\n"))
+    throw new RangeError("the secret must be one line of the gateway's --app-secret-file, with at least 32 bytes");
+  if (!Number.isFinite(ttlMs) || ttlMs <= 0) throw new RangeError("ttlMs must be positive and finite");
+  const iat = Math.floor(Date.now() / 1_000);
+  const parts = [
+    { alg: "HS256", typ: "JWT" },
+    { iat, exp: iat + Math.ceil(ttlMs / 1_000), ...claims, sub: user },
+  ];
+  const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+  return `${signed}.${createHmac("sha256", key).update(signed).digest("base64url")}`;
+}
