@@ -111,8 +111,7 @@ impl Broker {
         if was_blank {
             self.report_founding();
         }
-        let replica = self
-            .start_replica(fatal.clone(), ended)
+        let replica = Box::pin(self.start_replica(fatal.clone(), ended))
             .await
             .map_err(NotOpened)?;
         runtime::spawn(raft_events::run(
