@@ -115,6 +115,14 @@ impl Subscribe {
         self
     }
 
+    /// Checks the subscription, and returns its topics, keys and start. Returns `None` for a table or an order, whose records
+    /// differ from those of other subscribers.
+    #[doc(hidden)]
+    pub fn shareable(&self) -> Result<Option<(Pattern, Option<Keys>, SubscribeStart)>, LineError> {
+        let (pattern, keys) = self.parse()?;
+        Ok((!self.table && self.order.is_none()).then_some((pattern, keys, self.start)))
+    }
+
     /// Checks the subscription, and parses its patterns.
     fn parse(&self) -> Result<(Pattern, Option<Keys>), LineError> {
         let subscribe = SubscribeCommand {

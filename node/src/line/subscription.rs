@@ -78,7 +78,8 @@ impl Subscription {
                 self.await_turn().await;
             }
             cursor.mark_unchanged();
-            let page = match cursor.page(renderer, &self.deliveries.account).await {
+            // The box keeps the read out of the memory of an idle subscription.
+            let page = match Box::pin(cursor.page(renderer, &self.deliveries.account)).await {
                 Ok(page) => page,
                 Err(ReadError::Fetch(FetchError::Incomplete)) => continue,
                 Err(error) => return self.end(error, &cursor.place()).await,

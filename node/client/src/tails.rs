@@ -1,0 +1,152 @@
+//! Follows the ends of thousands of topics over a few connections, for a program that reads for many others.
+//!
+//! A *tail* is a subscription without a task or a connection of its own. It cannot make its node wait, so it starts at the
+//! topic's end, and the program reads older records by pages. Only the commands of ordinary subscribers are used, so older
+//! nodes serve tails, too.
+
+mod ends;
+mod positions;
+mod trunk;
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_protocol::line::{OriginLine, check_topic};
+
+use self::{
+    positions::Followed,
+    trunk::{Change, Trunk},
+};
+use crate::{
+    Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
+};
+
+/// A node allows 1,024 subscriptions on a connection. Beyond this number, another connection is opened.
+const TAILS_PER_TRUNK: usize = 1_000;
+
+/// The offsets of a topic at one moment, and what they refer to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicEnd {
+    /// The first offset that is not deleted.
+    pub log_start_offset: u64,
+    /// The offset that the next record gets.
+    pub next_offset: u64,
+    pub origin: OriginLine,
+    pub cluster: Arc<str>,
+}
+
+/// Why the end of a topic is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EndError {
+    /// No node can answer now.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The name is invalid, the user may not read the whole topic, or the node is too old.
+    #[error("{0}")]
+    Refused(String),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum TailEvent {
+    /// `node` delivers from `next_offset` on. Earlier records that the tail has not received are deleted.
+    Connected {
+        node: Arc<str>,
+        next_offset: u64,
+        /// Up to this log entry, the topic's offsets have not begun again.
+        log_index: u64,
+    },
+    Record(Box<RecordDetails>),
+    /// The tail connects again by itself.
+    Disconnected(Arc<str>),
+    /// The last event. Without a restart, the node has refused the tail, and an ordinary subscription tells why.
+    Ended(Option<Restart>),
+}
+
+/// The tails of one client.
+pub struct Tails {
+    client: Arc<Inner>,
+    questions: mpsc::Sender<ends::Question>,
+    trunks: Mutex<Trunks>,
+    _answering: AbortOnDropHandle<()>,
+}
+
+#[derive(Default)]
+struct Trunks {
+    /// Each tail holds a reference to its trunk.
+    open: Vec<Weak<Trunk>>,
+    last_node: usize,
+    last_id: u64,
+}
+
+/// A followed topic. Dropping it ends the subscription.
+pub struct Tail {
+    trunk: Arc<Trunk>,
+    topic: Arc<str>,
+    id: u64,
+}
+
+impl Tails {
+    pub fn new(client: &Client) -> Self {
+        let (questions, asked) = mpsc::channel(ends::MAX_TOGETHER);
+        Self {
+            client: client.inner.clone(),
+            questions,
+            trunks: Mutex::default(),
+            _answering: AbortOnDropHandle::new(tokio::spawn(ends::answer(client.inner.clone(), asked))),
+        }
+    }
+
+    /// Returns the id of the client's cluster, once a node has named it.
+    pub fn cluster(&self) -> Option<Arc<str>> {
+        self.client.dialer.cluster()
+    }
+
+    /// Returns where a subscription to the new records of `topic` would start. If there is a majority, that is behind
+    /// every record that was acknowledged before the call.
+    pub async fn end_of(&self, topic: &str) -> Result<TopicEnd, EndError> {
+        check_topic(topic).map_err(|error| EndError::Refused(error.to_string()))?;
+        let dropped = || EndError::Unavailable(ConnectionError::ClientDropped.to_string());
+        let (answer, answered) = oneshot::channel();
+        let sent = self.questions.send((topic.to_owned(), answer)).await;
+        sent.map_err(|_| dropped())?;
+        answered.await.map_err(|_| dropped())?
+    }
+
+    /// Reads a page. Also returns the cluster and the topic's origin at the answering node, unless that is too old to tell.
+    pub async fn page(
+        &self,
+        read: &Read,
+    ) -> Result<(DetailedPage, Option<(Arc<str>, OriginLine)>), ReadError> {
+        let (page, source) = self.client.read_with_source(read).await?;
+        let origin = self.client.origin_at(&source, &read.topic).await?;
+        Ok((page, source.cluster.zip(origin)))
+    }
+
+    /// Follows `topic` from `end` on. The nodes take turns. `tell` must not block, because other tails wait for it. An earlier
+    /// tail of the same topic may end.
+    pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
+        let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
+        let (node, id) = (self.client.after(trunks.last_node), trunks.last_id + 1);
+        (trunks.last_node, trunks.last_id) = (node, id);
+        trunks.open.retain(|trunk| trunk.strong_count() > 0);
+        let found = (trunks.open.iter())
+            .filter(|trunk| trunk.strong_count() < TAILS_PER_TRUNK)
+            .filter_map(Weak::upgrade)
+            .find(|trunk| trunk.first_node == node);
+        let trunk = found.unwrap_or_else(|| {
+            let trunk = Arc::new(Trunk::open(self.client.clone(), node));
+            trunks.open.push(Arc::downgrade(&trunk));
+            trunk
+        });
+        let followed = Box::new(Followed::new(id, end, Box::new(tell)));
+        trunk.change(Change::Add(topic.clone(), followed));
+        Tail { trunk, topic, id }
+    }
+}
+
+impl Drop for Tail {
+    fn drop(&mut self) {
+        self.trunk.change(Change::Remove(self.topic.clone(), self.id));
+    }
+}

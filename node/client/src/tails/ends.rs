@@ -1,0 +1,166 @@
+//! Finds the ends of many topics with one question to a majority.
+//!
+//! A node answers a subscription to new records only when it has applied all that was committed. So one such subscription
+//! makes the local reads behind it current. Unlike a strong read, it also succeeds without a majority.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+use wiber_protocol::line::{
+    Command, Consistency, OriginLine, ReadCommand, ReadStart, Reply, SubscribeCommand, SubscribeStart,
+};
+
+use super::{EndError, TopicEnd};
+use crate::{Inner, connection_error::ConnectionError, dialer::Use, wire::Wire};
+
+/// So many questions are answered together. As many wait in the queue, and further callers wait for room in it.
+pub(super) const MAX_TOGETHER: usize = 512;
+
+type Answer = oneshot::Sender<Result<TopicEnd, EndError>>;
+pub(super) type Question = (String, Answer);
+/// The callers that wait, by topic.
+type Open = BTreeMap<String, Vec<Answer>>;
+
+pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Question>) {
+    let mut kept = None;
+    loop {
+        let mut asked = Vec::new();
+        match timeout(
+            client.options.keepalive,
+            questions.recv_many(&mut asked, MAX_TOGETHER),
+        )
+        .await
+        {
+            Ok(0) => return,
+            Ok(_) => {}
+            Err(_) => {
+                kept = None;
+                continue;
+            }
+        }
+        let mut open = Open::new();
+        for (topic, answer) in asked {
+            open.entry(topic).or_default().push(answer);
+        }
+        match ask_in_turn(&client, kept.take(), &mut open).await {
+            Ok(connection) => kept = Some(connection),
+            Err(error) => {
+                while !open.is_empty() {
+                    answer_first(&mut open, &Err(error.clone()));
+                }
+            }
+        }
+    }
+}
+
+/// Asks one node after the other. Returns the node that has answered, and the connection to it.
+async fn ask_in_turn(
+    client: &Inner,
+    kept: Option<(usize, Wire)>,
+    open: &mut Open,
+) -> Result<(usize, Wire), EndError> {
+    let (mut node, mut reasons) = (client.preferred(), Vec::new());
+    if let Some((_, mut wire)) = kept.filter(|(kept, _)| *kept == node) {
+        if ask(&mut wire, open).await.is_ok() {
+            return Ok((node, wire));
+        }
+        // The node gets a new connection after the others, and its reason is noted then.
+        node = client.after(node);
+    }
+    for _ in 0..client.nodes.count() {
+        let error = match Wire::connect(client, &client.nodes.get(node), Use::Reads).await {
+            Ok(wire) if wire.cluster.is_none() => {
+                let reason = "the node is too old to name its cluster: upgrade it";
+                return Err(EndError::Refused(client.named(node, reason)));
+            }
+            Ok(mut wire) => match ask(&mut wire, open).await {
+                Ok(()) => {
+                    client.prefer(node);
+                    return Ok((node, wire));
+                }
+                Err(error) => error,
+            },
+            Err(error) => error,
+        };
+        reasons.push(client.named(node, &error.to_string()));
+        node = client.after(node);
+    }
+    Err(EndError::Unavailable(reasons.join("; ")))
+}
+
+async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
+    while let Some(pattern) = open.keys().next() {
+        wire.queue(&Command::Subscribe(SubscribeCommand::new(
+            pattern,
+            SubscribeStart::New,
+        )))?;
+        wire.queue(&Command::Unsub { pattern })?;
+        let (subscribed, _) = (next_answer(wire).await?, next_answer(wire).await?);
+        if subscribed.starts_with("OK ") {
+            break;
+        }
+        answer_first(open, &Err(EndError::Refused(subscribed)));
+    }
+    for topic in open.keys() {
+        wire.queue(&Command::Origin { topic })?;
+        wire.queue(&Command::Read(ReadCommand {
+            consistency: Consistency::Local,
+            ..ReadCommand::new(topic, ReadStart::Last(0))
+        }))?;
+    }
+    while !open.is_empty() {
+        let (origin, read) = (next_answer(wire).await?, next_answer(wire).await?);
+        answer_first(
+            open,
+            &end_of(wire.cluster.clone().unwrap_or_default(), origin, read),
+        );
+    }
+    Ok(())
+}
+
+fn end_of(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
+    let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
+    let (log_start_offset, next_offset) = match Reply::parse(&read) {
+        // The topic may have been created between the two answers.
+        Some(Reply::ReadEnd { .. }) if origin.created_index.is_none() => (1, 1),
+        Some(Reply::ReadEnd {
+            high_watermark,
+            log_start_offset,
+            ..
+        }) => (log_start_offset.max(1), high_watermark + 1),
+        _ => return Err(EndError::Refused(read)),
+    };
+    Ok(TopicEnd {
+        log_start_offset,
+        next_offset,
+        origin,
+        cluster,
+    })
+}
+
+/// Returns the answer to the next command, without the lines of the short subscription.
+async fn next_answer(wire: &mut Wire) -> Result<String, ConnectionError> {
+    loop {
+        let line = wire.next().await?;
+        let line = str::from_utf8(&line)?;
+        if matches!(
+            Reply::parse(line),
+            Some(Reply::Unavailable { .. } | Reply::NotLeader)
+        ) {
+            return Err(ConnectionError::of_answer(line));
+        }
+        if line.starts_with("OK ") || line.starts_with("ERR ") {
+            return Ok(line.to_owned());
+        }
+    }
+}
+
+fn answer_first(open: &mut Open, result: &Result<TopicEnd, EndError>) {
+    for answer in open.pop_first().into_iter().flat_map(|(_, answers)| answers) {
+        // An error means that the caller no longer waits.
+        drop(answer.send(result.clone()));
+    }
+}

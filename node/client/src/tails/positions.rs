@@ -1,0 +1,324 @@
+//! The positions of the tails of one connection. Turns a node's lines into events and commands, without I/O.
+//!
+//! Each `SUBSCRIBE` stands between two `ORIGIN`s, because the topic can begin anew just before the node starts it.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use wiber_protocol::line::{
+    Command, Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart,
+};
+
+use super::{TailEvent, TopicEnd};
+use crate::{Restart, connection_error::ConnectionError, dialer::ClusterId, origin::Origin};
+
+/// One tail.
+pub(super) struct Followed {
+    id: u64,
+    next_offset: u64,
+    origin: Origin,
+    applied_index: u64,
+    /// The number of the `SUBSCRIBE` whose answers count, or 0.
+    attempt: u64,
+    phase: Phase,
+    tell: Box<dyn Fn(TailEvent) + Send>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Lines of the topic belong to an earlier subscription.
+    Starting,
+    Live,
+    /// The same as `Starting`, after the program was told of a lost connection.
+    Lost,
+}
+
+impl Followed {
+    pub(super) fn new(id: u64, end: &TopicEnd, tell: Box<dyn Fn(TailEvent) + Send>) -> Self {
+        let mut origin = Origin::new(false);
+        origin.check(Some(&end.cluster), Some(end.origin));
+        Self {
+            id,
+            next_offset: end.next_offset,
+            origin,
+            applied_index: end.origin.applied_index,
+            attempt: 0,
+            phase: Phase::Starting,
+            tell,
+        }
+    }
+}
+
+/// A command whose answer has not arrived.
+enum Awaited {
+    Origin,
+    Subscribed,
+    /// The second `ORIGIN`, with what was known before any record of this subscription.
+    Confirmation(Box<Origin>),
+}
+
+#[derive(Default)]
+pub(super) struct Positions {
+    tails: BTreeMap<Arc<str>, Box<Followed>>,
+    /// The connected node and its cluster.
+    node: Option<(Arc<str>, Option<ClusterId>)>,
+    /// Each with its topic and attempt. `None` for an `UNSUB`.
+    awaited: VecDeque<Option<(Awaited, Arc<str>, u64)>>,
+    last_attempt: u64,
+    /// Whether a tail waits for [`Self::subscribe_rest`], because the node still has an earlier topic of its name.
+    pub has_postponed: bool,
+    /// The commands to send.
+    pub out: Vec<u8>,
+}
+
+impl Positions {
+    pub(super) fn any_topic(&self) -> Arc<str> {
+        self.tails.keys().next().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn add(&mut self, topic: &Arc<str>, followed: Box<Followed>) {
+        self.end(topic, None);
+        self.tails.insert(topic.clone(), followed);
+        self.subscribe(topic);
+    }
+
+    pub(super) fn remove(&mut self, topic: &str, id: u64) {
+        if self.tails.get(topic).is_some_and(|tail| tail.id == id) {
+            self.end(topic, None);
+        }
+    }
+
+    pub(super) fn connected(&mut self, node: &str, cluster: Option<ClusterId>) {
+        self.node = Some((node.into(), cluster));
+        self.subscribe_rest();
+    }
+
+    /// Tells the tails that do not know of the loss yet, or all of them with `repeats`.
+    pub(super) fn disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
+        (self.node, self.awaited, self.out) = Default::default();
+        for tail in self.tails.values_mut() {
+            tail.attempt = 0;
+            if std::mem::replace(&mut tail.phase, Phase::Lost) != Phase::Lost || repeats {
+                (tail.tell)(TailEvent::Disconnected(reason.clone()));
+            }
+        }
+    }
+
+    pub(super) fn subscribe_rest(&mut self) {
+        self.has_postponed = false;
+        let rest = self.tails.iter().filter(|(_, tail)| tail.attempt == 0);
+        for topic in rest.map(|(topic, _)| topic.clone()).collect::<Vec<_>>() {
+            self.subscribe(&topic);
+        }
+    }
+
+    fn subscribe(&mut self, topic: &Arc<str>) {
+        let Some(tail) = self.tails.get_mut(topic).filter(|_| self.node.is_some()) else {
+            return;
+        };
+        self.last_attempt += 1;
+        tail.attempt = self.last_attempt;
+        let subscribe = SubscribeCommand::new(topic, SubscribeStart::From(tail.next_offset));
+        let mut lines = Vec::new();
+        let commands = [
+            Command::Origin { topic },
+            Command::Subscribe(subscribe),
+            Command::Origin { topic },
+        ];
+        if commands.iter().any(|command| command.write(&mut lines).is_err()) {
+            return self.end(topic, None);
+        }
+        self.out.append(&mut lines);
+        let answers = [
+            Awaited::Origin,
+            Awaited::Subscribed,
+            Awaited::Confirmation(tail.origin.clone().into()),
+        ];
+        self.awaited
+            .extend(answers.map(|answer| Some((answer, topic.clone(), tail.attempt))));
+    }
+
+    fn end(&mut self, pattern: &str, restart: Option<Restart>) {
+        let Some(tail) = self.tails.remove(pattern) else {
+            return;
+        };
+        if self.node.is_some() && (Command::Unsub { pattern }).write(&mut self.out).is_ok() {
+            self.awaited.push_back(None);
+        }
+        (tail.tell)(TailEvent::Ended(restart));
+    }
+
+    /// Takes a line of the node. After an error, the connection must be given up.
+    pub(super) fn take(&mut self, line: &str) -> Result<(), ConnectionError> {
+        if line.starts_with("RECORD ") {
+            return self.take_record(RecordDetails::parse(line)?);
+        }
+        match Reply::parse(line) {
+            Some(Reply::Lag { .. }) => {}
+            Some(Reply::Ended {
+                pattern,
+                reason: Ended::OffsetOutOfRange { start, .. },
+            }) => {
+                if self.live(pattern).is_some() {
+                    self.skip(&pattern.into(), start);
+                }
+            }
+            Some(Reply::Unavailable { .. } | Reply::NotLeader | Reply::Ended { .. }) => {
+                return Err(ConnectionError::of_answer(line));
+            }
+            _ => {
+                let awaited = self.awaited.pop_front();
+                if let Some((awaited, topic, attempt)) =
+                    awaited.ok_or_else(|| ConnectionError::of_answer(line))?
+                {
+                    self.take_answer(awaited, &topic, attempt, line);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn live(&mut self, topic: &str) -> Option<&mut Box<Followed>> {
+        self.tails.get_mut(topic).filter(|tail| tail.phase == Phase::Live)
+    }
+
+    fn take_record(&mut self, record: RecordDetails) -> Result<(), ConnectionError> {
+        let Some(tail) = self.live(&record.topic) else {
+            return Ok(());
+        };
+        if record.offset < tail.next_offset {
+            return Err(ConnectionError::Unexpected(format!(
+                "sent offset {} instead of {}",
+                record.offset, tail.next_offset
+            )));
+        }
+        tail.next_offset = record.offset + 1;
+        tail.origin.note_record(&record);
+        (tail.tell)(TailEvent::Record(Box::new(record)));
+        Ok(())
+    }
+
+    fn take_answer(&mut self, awaited: Awaited, topic: &Arc<str>, attempt: u64, line: &str) {
+        let tail = self.tails.get_mut(topic).filter(|tail| tail.attempt == attempt);
+        let (Some(tail), Some((node, cluster))) = (tail, &self.node) else {
+            return;
+        };
+        match (awaited, OriginLine::parse(line), Reply::parse(line)) {
+            (Awaited::Origin, Some(origin), _) if tail.origin.is_outdated(cluster.as_ref(), origin) => {
+                (tail.attempt, self.has_postponed) = (0, true);
+            }
+            (Awaited::Origin, Some(origin), _) => match tail.origin.check(cluster.as_ref(), Some(origin)) {
+                Some((restart, _)) => self.end(topic, Some(restart)),
+                None => tail.applied_index = origin.applied_index,
+            },
+            (Awaited::Confirmation(before), Some(origin), _) if before.has_restarted(origin) => {
+                self.end(topic, Some(Restart::Topic));
+            }
+            (Awaited::Confirmation(_), Some(origin), _) => tail.origin.note(origin),
+            (Awaited::Subscribed, _, Some(Reply::Subscribed { next_offset, .. }))
+                if next_offset == Some(tail.next_offset) =>
+            {
+                tail.phase = Phase::Live;
+                (tail.tell)(TailEvent::Connected {
+                    node: node.clone(),
+                    next_offset: tail.next_offset,
+                    log_index: tail.applied_index,
+                });
+            }
+            (Awaited::Subscribed, _, Some(Reply::OffsetOutOfRange { start, .. })) => self.skip(topic, start),
+            _ => self.end(topic, None),
+        }
+    }
+
+    /// Subscribes again at `start`, because the records before it are deleted.
+    fn skip(&mut self, topic: &Arc<str>, start: u64) {
+        match self.tails.get_mut(topic) {
+            Some(tail) if start > tail.next_offset => {
+                (tail.next_offset, tail.phase) = (start, Phase::Starting);
+                self.subscribe(topic);
+            }
+            _ => self.end(topic, Some(Restart::Topic)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, sync_channel};
+
+    use super::*;
+
+    const ORIGIN: &str = "OK origin 10 20 0";
+
+    /// Follows the topic `t`, which was created at entry 10, from offset 5.
+    fn follow(positions: &mut Positions, id: u64) -> Receiver<TailEvent> {
+        let (tell, told) = sync_channel(9);
+        let end = TopicEnd {
+            log_start_offset: 1,
+            next_offset: 5,
+            origin: OriginLine::parse(ORIGIN).unwrap(),
+            cluster: "c".into(),
+        };
+        positions.add(
+            &"t".into(),
+            Followed::new(id, &end, Box::new(move |event| tell.send(event).unwrap())).into(),
+        );
+        told
+    }
+
+    fn connected() -> (Positions, Receiver<TailEvent>) {
+        let mut positions = Positions::default();
+        let told = follow(&mut positions, 1);
+        positions.connected("n1", Some("c".into()));
+        (positions, told)
+    }
+
+    fn answer(positions: &mut Positions, origin: &str, subscribed: &str) {
+        for line in [origin, subscribed, origin] {
+            positions.take(line).unwrap();
+        }
+    }
+
+    fn at(next_offset: u64) -> TailEvent {
+        TailEvent::Connected {
+            node: "n1".into(),
+            next_offset,
+            log_index: 20,
+        }
+    }
+
+    #[test]
+    fn the_lines_of_an_earlier_tail_do_not_reach_its_successor() {
+        let (mut positions, _earlier) = connected();
+        let told = follow(&mut positions, 2);
+        positions.remove("t", 1);
+        answer(&mut positions, ORIGIN, "OK subscribed t 5");
+        positions.take("ENDED t offset_out_of_range 1 0").unwrap();
+        positions.take("ERR not_subscribed t").unwrap();
+        answer(&mut positions, ORIGIN, "ERR offset_out_of_range 8 9");
+        answer(&mut positions, ORIGIN, "OK subscribed t 8");
+        assert_eq!(told.try_iter().collect::<Vec<_>>(), [at(8)]);
+    }
+
+    #[test]
+    fn a_tail_waits_for_a_node_with_an_earlier_topic_and_ends_at_a_later_one() {
+        let (mut positions, told) = connected();
+        answer(&mut positions, "OK origin 3 9 0", "OK subscribed t 5");
+        assert!(positions.has_postponed);
+        positions.subscribe_rest();
+        answer(&mut positions, ORIGIN, "OK subscribed t 5");
+        for reason in ["lost", "still lost"] {
+            positions.disconnected(&reason.into(), false);
+        }
+        positions.connected("n2", Some("c".into()));
+        answer(&mut positions, "OK origin 30 40 0", "OK subscribed t 5");
+        let expected = [
+            at(5),
+            TailEvent::Disconnected("lost".into()),
+            TailEvent::Ended(Some(Restart::Topic)),
+        ];
+        assert_eq!(told.try_iter().collect::<Vec<_>>(), expected);
+    }
+}

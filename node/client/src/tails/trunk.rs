@@ -1,0 +1,166 @@
+//! A *trunk* is the connection of many tails. They move to the next node together when theirs fails or falls behind.
+
+use std::{
+    convert::Infallible,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::positions::{Followed, Positions};
+use crate::{Inner, connection_error::ConnectionError, dialer::Use, wire::Wire};
+
+/// During an outage, the tails hear the newest reason this often.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
+/// After so many bytes, the tasks that the records have woken run first.
+const TURN_BYTES: usize = 64 << 10;
+
+pub(super) enum Change {
+    Add(Arc<str>, Box<Followed>),
+    Remove(Arc<str>, u64),
+}
+
+/// The changes that wait for the task, at most two for each tail.
+#[derive(Default)]
+struct Changes {
+    waiting: Mutex<Vec<Change>>,
+    added: Notify,
+}
+
+impl Changes {
+    fn waiting(&self) -> MutexGuard<'_, Vec<Change>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn apply(&self, positions: &mut Positions) {
+        let changes = std::mem::take(&mut *self.waiting());
+        for change in changes {
+            match change {
+                Change::Add(topic, followed) => positions.add(&topic, followed),
+                Change::Remove(topic, id) => positions.remove(&topic, id),
+            }
+        }
+    }
+}
+
+/// Dropping it closes the connection.
+pub(super) struct Trunk {
+    pub first_node: usize,
+    changes: Arc<Changes>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Trunk {
+    pub(super) fn open(client: Arc<Inner>, first_node: usize) -> Self {
+        let changes = Arc::<Changes>::default();
+        Self {
+            _task: AbortOnDropHandle::new(tokio::spawn(run(client, first_node, changes.clone()))),
+            first_node,
+            changes,
+        }
+    }
+
+    pub(super) fn change(&self, change: Change) {
+        self.changes.waiting().push(change);
+        self.changes.added.notify_one();
+    }
+}
+
+/// Why a connection has ended, and a node that is known to be better.
+struct Lost(ConnectionError, Option<usize>);
+
+impl From<ConnectionError> for Lost {
+    fn from(error: ConnectionError) -> Self {
+        Self(error, None)
+    }
+}
+
+async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
+    let (mut positions, mut backoff) = (Positions::default(), client.backoff());
+    let (mut node, mut reminded_at) = (first_node, Instant::now());
+    // The first node was chosen only to spread the load. If it is down, nothing is lost yet, so nobody is told.
+    let mut untold_attempts = client.nodes.count().saturating_sub(1);
+    loop {
+        let (began, target) = (Instant::now(), client.nodes.get(node));
+        let connected = Wire::connect(&client, &target, Use::Reads).await;
+        changes.apply(&mut positions);
+        let Err(Lost(error, better)) = match connected {
+            Ok(wire) => {
+                untold_attempts = 0;
+                positions.connected(&target.spec.id, wire.cluster.clone());
+                follow(&client, node, wire, &changes, &mut positions).await
+            }
+            Err(_) if untold_attempts > 0 => {
+                (untold_attempts, node) = (untold_attempts - 1, client.after(node));
+                continue;
+            }
+            Err(error) => Err(error.into()),
+        };
+        let repeats = reminded_at.elapsed() >= REMINDER_INTERVAL;
+        if repeats {
+            reminded_at = Instant::now();
+        }
+        positions.disconnected(&client.named(node, &error.to_string()).into(), repeats);
+        if began.elapsed() >= client.options.keepalive {
+            backoff.reset();
+        }
+        // Without the return to the first node, a rolling restart would gather all trunks at one node.
+        let is_away = node != first_node && began.elapsed() >= client.options.attempt_timeout * 3;
+        node = better.unwrap_or_else(|| {
+            client
+                .nodes
+                .used_from(if is_away { first_node } else { node + 1 })
+        });
+        sleep(backoff.next()).await;
+    }
+}
+
+async fn follow(
+    client: &Inner,
+    node: usize,
+    mut wire: Wire,
+    changes: &Changes,
+    positions: &mut Positions,
+) -> Result<Infallible, Lost> {
+    let watch = |topic: Arc<str>| async move { client.await_newer_node(node, &topic, None, true).await };
+    let (mut newer, mut watched_since) = (pin!(watch(positions.any_topic())), Instant::now());
+    let mut added = pin!(changes.added.notified());
+    let mut retry = pin!(sleep(Duration::ZERO));
+    let mut turn_bytes = 0;
+    loop {
+        if !positions.out.is_empty() {
+            wire.queue_line(&std::mem::take(&mut positions.out));
+        }
+        tokio::select! {
+            biased;
+            () = &mut added => {
+                added.set(changes.added.notified());
+                changes.apply(positions);
+            }
+            () = &mut retry, if positions.has_postponed => {
+                retry.set(sleep(client.options.backoff_max));
+                positions.subscribe_rest();
+            }
+            line = wire.next() => {
+                let line = line?;
+                positions.take(str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?)?;
+                turn_bytes += line.len();
+                if line.starts_with(b"RECORD ") && watched_since.elapsed() >= client.options.keepalive / 2 {
+                    newer.set(watch(positions.any_topic()));
+                    watched_since = Instant::now();
+                }
+            }
+            (reason, better) = &mut newer => return Err(Lost(ConnectionError::Refused(reason.to_string()), Some(better))),
+        }
+        if turn_bytes >= TURN_BYTES {
+            turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
