@@ -33,6 +33,10 @@ const SUSPECT_PACKETS: u32 = 3;
 const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
 /// The table of a busy machine is long. A pause takes at least this many times as long as the last look.
 const PAUSE_PER_LOOK: u32 = 20;
+/// A table with more sockets than this is read only if the kernel's counters show unanswered packets.
+const SHORT_TABLE: usize = 1_000;
+/// But it is read after this time, because the counters miss a packet that could not even be sent.
+const LONGEST_REST: Duration = Duration::from_secs(30);
 
 /// The address of the peer, and this machine's.
 type Ends = (SocketAddr, SocketAddr);
@@ -119,22 +123,32 @@ impl Watch {
     /// Looks at the connections regularly. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
+        // The counters and the time of the last look, if that was costly and found nothing.
+        let mut calm: Option<(u64, Instant)> = None;
         loop {
-            if !std::mem::take(&mut has_suspects) {
-                drop(timeout(PERIOD, self.suspected.notified()).await);
+            if std::mem::take(&mut has_suspects) || timeout(PERIOD, self.suspected.notified()).await.is_ok() {
+                calm = None;
             }
             if self.open.lock().is_empty() {
                 continue;
             }
+            let timeouts = tokio::task::spawn_blocking(timeouts).await.ok().flatten();
+            if calm.is_some_and(|(known, at)| timeouts == Some(known) && at.elapsed() < LONGEST_REST) {
+                continue;
+            }
             let began = Instant::now();
             let read = tokio::task::spawn_blocking(unanswered_packets).await;
+            let mut sockets = 0;
             match read.map_err(io::Error::other).flatten() {
-                Ok(counts) => has_suspects = self.judge(&counts, Instant::now()),
+                Ok((counts, all)) => (has_suspects, sockets) = (self.judge(&counts, Instant::now()), all),
                 Err(error) if !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!(target: "net", "cannot read /proc/self/net/tcp, so the connection of a failed machine may stay open for 15 minutes: {error}");
                 }
                 Err(_) => {}
             }
+            let is_calm =
+                sockets > SHORT_TABLE && self.open.lock().values().all(|open| open.unanswered.is_none());
+            calm = timeouts.filter(|_| is_calm).map(|count| (count, began));
             sleep((began.elapsed() * PAUSE_PER_LOOK).clamp(SUSPECT_PERIOD, PERIOD)).await;
         }
     }
@@ -158,9 +172,28 @@ fn plain(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Returns the sockets whose last packets are unanswered, with the number of these packets. Blocks.
-fn unanswered_packets() -> io::Result<BTreeMap<Ends, u32>> {
-    let mut counts = BTreeMap::new();
+/// Returns how often this machine has repeated a packet after a timeout or probed a window, if the kernel tells. Blocks.
+fn timeouts() -> Option<u64> {
+    sum_of_timeouts(&std::fs::read_to_string("/proc/self/net/netstat").ok()?)
+}
+
+fn sum_of_timeouts(counters: &str) -> Option<u64> {
+    let mut lines = counters.lines().filter(|line| line.starts_with("TcpExt:"));
+    let named = lines.next()?.split(' ').zip(lines.next()?.split(' '));
+    let count = |wanted| {
+        named
+            .clone()
+            .find(|(name, _)| *name == wanted)?
+            .1
+            .parse::<u64>()
+            .ok()
+    };
+    Some(count("TCPTimeouts")? + count("TCPWinProbe")?)
+}
+
+/// Returns the sockets whose last packets are unanswered, with the number of these packets, and the number of all sockets. Blocks.
+fn unanswered_packets() -> io::Result<(BTreeMap<Ends, u32>, usize)> {
+    let (mut counts, mut sockets) = (BTreeMap::new(), 0);
     for (path, is_optional) in [("/proc/self/net/tcp", false), ("/proc/self/net/tcp6", true)] {
         let table = match File::open(path) {
             Err(error) if is_optional && error.kind() == io::ErrorKind::NotFound => continue,
@@ -168,9 +201,10 @@ fn unanswered_packets() -> io::Result<BTreeMap<Ends, u32>> {
         };
         for line in BufReader::new(table).lines() {
             counts.extend(parse(&line?));
+            sockets += 1;
         }
     }
-    Ok(counts)
+    Ok((counts, sockets))
 }
 
 /// Returns `None` for the heading, and for a socket without unanswered packets.
@@ -229,6 +263,15 @@ mod tests {
             assert_eq!(count("04:00002000 00000000     0        0"), None);
             assert_eq!(count("02:0000004F 00000000     0        2"), None);
         }
+    }
+
+    #[test]
+    fn the_counters_are_used_only_if_the_kernel_has_both() {
+        assert_eq!(
+            sum_of_timeouts("TcpExt: TW TCPTimeouts TCPWinProbe\nTcpExt: 1 20 300\n"),
+            Some(320)
+        );
+        assert_eq!(sum_of_timeouts("TcpExt: TCPTimeouts\nTcpExt: 20\n"), None);
     }
 
     /// Returns the number of the first look that ends a connection with these counts.
