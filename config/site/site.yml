@@ -71,6 +71,8 @@ nav:
   - Messages:
       - topics.md
       - conversations.md
+      - chat.md
+      - app-port.md
       - time.md
       - Write a program:
           - The wiber command: cli.md

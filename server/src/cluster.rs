@@ -112,6 +112,13 @@ impl Cluster {
         members.find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
     }
 
+    /// Returns a value from the status of each member that the gateway hears.
+    pub(crate) fn of_live_members<T>(&self, value: impl Fn(&NodeStatus) -> T) -> Vec<T> {
+        let builder = self.inner.builder.lock();
+        let members = (builder.view().nodes.iter()).filter(|node| node.live && node.takes_part());
+        (members.filter_map(|node| node.status.as_ref().map(&value))).collect()
+    }
+
     /// Returns the newest membership that any node knows. The view can show it a moment later.
     pub(crate) fn members(&self) -> Option<MemberList> {
         self.inner.builder.lock().members()

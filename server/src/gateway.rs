@@ -12,6 +12,7 @@ use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile};
 use wiber_telemetry::log::LogFormat;
 
 use crate::{
+    app_port::{AppPort, AppPortError, AppPortOptions, GatewayParts},
     cluster::Cluster,
     connection_limits::ConnectionLimits,
     connections::{Connection, Connections},
@@ -30,9 +31,6 @@ use crate::{
     ws::Sockets,
 };
 
-/// How many new connections can wait to be accepted. Thousands of clients reconnect together after a restart.
-const BACKLOG: i32 = 4_096;
-
 /// The gateway of a Wiber cluster: serves its web page and HTTP API, and supervises its nodes.
 #[derive(Debug, clap::Parser)]
 #[command(name = "wiber-gateway")]
@@ -47,6 +45,8 @@ pub(crate) struct GatewayOptions {
     pub(crate) reach: ReachOptions,
     #[command(flatten)]
     pub(crate) tokens: TokenCommand,
+    #[command(flatten)]
+    app_port: AppPortOptions,
     /// Directory that contains the data directory of each node
     #[arg(
         long,
@@ -110,6 +110,8 @@ pub(crate) enum StartError {
     Https(io::Error),
     #[error(transparent)]
     Token(#[from] TokenError),
+    #[error(transparent)]
+    AppPort(#[from] AppPortError),
 }
 
 fn port_hint(error: &io::Error) -> &'static str {
@@ -129,6 +131,7 @@ pub(crate) struct Gateway {
     address: SocketAddr,
     tls: Option<Https>,
     access: http::Access,
+    pub(crate) app_port: Option<AppPort>,
     /// The links with the tokens that this start has created, one on each line.
     pub(crate) new_login_links: Option<String>,
     config: ClusterConfig,
@@ -167,15 +170,10 @@ impl Gateway {
         let tls = reach.tls().map_err(StartError::Https)?;
         let wanted = reach.listen_address(options.port);
         let port = wanted.port();
-        let listen = async {
-            let listener = TcpListener::bind(wanted).await?;
-            socket2::SockRef::from(&listener).listen(BACKLOG)?;
-            let address = listener.local_addr()?;
-            Ok((listener, address))
-        };
-        let (listener, address) = listen
+        let (listener, address) = http::listen(wanted)
             .await
             .map_err(|source| StartError::Listen { port, source })?;
+        let app_port = AppPort::bind(options.app_port, &reach).await?;
         let keyring = Arc::new(Keyring::new(launcher.data_root.clone()));
         let new_login_links = match keyring.load_or_create() {
             Ok(created) => reach.login_links(address, &created),
@@ -196,6 +194,7 @@ impl Gateway {
                 keyring,
                 own_port: address.port(),
             },
+            app_port,
             new_login_links,
             config,
             launcher,
@@ -210,6 +209,30 @@ impl Gateway {
         self.access.reach.local_url(self.address)
     }
 
+    /// Returns the connections of the gateway's own port, and those of the port for users, which gets three quarters of the
+    /// file descriptors.
+    fn connections(&self, closing: &CancellationToken) -> (Arc<Connections>, Option<Arc<Connections>>) {
+        if let Some(warning) = ConnectionLimits::new(self.open_files).warning(self.open_files) {
+            tracing::warn!("{warning}");
+        }
+        let start = |open_files| {
+            let limits = ConnectionLimits::new(open_files);
+            let connections =
+                Connections::new(limits, self.send_timeout, self.config.limits.max_message_bytes);
+            tokio::spawn(
+                closing
+                    .clone()
+                    .run_until_cancelled_owned(connections.clone().sweep()),
+            );
+            connections
+        };
+        let for_users = self.app_port.is_some().then_some(self.open_files / 4 * 3);
+        (
+            start(self.open_files - for_users.unwrap_or(0)),
+            for_users.map(start),
+        )
+    }
+
     /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
     /// machine and sends the result there.
     pub(crate) async fn run(
@@ -217,16 +240,7 @@ impl Gateway {
         closing: CancellationToken,
         start_nodes: Option<oneshot::Sender<NodesStarted>>,
     ) {
-        let limits = ConnectionLimits::new(self.open_files);
-        if let Some(warning) = limits.warning(self.open_files) {
-            tracing::warn!("{warning}");
-        }
-        let connections = Connections::new(limits, self.send_timeout, self.config.limits.max_message_bytes);
-        tokio::spawn(
-            closing
-                .clone()
-                .run_until_cancelled_owned(connections.clone().sweep()),
-        );
+        let (connections, of_users) = self.connections(&closing);
         let cluster = Cluster::new(&self.config);
         let data_root = self.launcher.data_root.clone();
         let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
@@ -253,12 +267,22 @@ impl Gateway {
         };
         let goals = Goals::new(faults.clone(), client.clone(), closing.clone());
         let player = Player::new(faults, client.clone());
-        let messages = Messages::new(
-            client.metered(Connection::new(&connections, None)),
-            cluster.clone(),
-        );
+        let messages = Messages::new(&client, cluster.clone(), Connection::new(&connections, None));
         let sockets = Sockets::new(self.ping_interval, closing.clone());
+        let app_figures = self.app_port.zip(of_users).map(|(port, connections)| {
+            port.start(GatewayParts {
+                client,
+                messages: messages.clone(),
+                cluster: cluster.clone(),
+                connections,
+                sockets: sockets.clone(),
+                tls: self.tls.clone(),
+                ping_interval: self.ping_interval,
+                closing: closing.clone(),
+            })
+        });
         let state = request::GatewayState {
+            app_figures,
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),
             notices,

@@ -52,6 +52,7 @@ mod topics;
 mod trace;
 mod trace_context;
 mod unread_body;
+mod users;
 mod values;
 
 use std::sync::Arc;
@@ -62,7 +63,12 @@ use axum::{
     middleware::{from_fn, from_fn_with_state},
 };
 
-pub(crate) use self::{access::Access, page::options as leptos_options, serve::serve, site::page_files};
+pub(crate) use self::{
+    access::{Access, Authenticated},
+    page::options as leptos_options,
+    serve::{listen, serve},
+    site::page_files,
+};
 use crate::{
     connections::Connections,
     openapi,
@@ -82,10 +88,13 @@ pub(crate) fn router(
     let metrics = monitoring::Metrics::new(
         gateway.cluster.clone(),
         connections.clone(),
+        gateway.messages.feeds.clone(),
         gateway.notices.clone(),
+        gateway.app_figures.clone(),
     );
     let mut api = records::routes()
         .merge(conversations::routes())
+        .merge(users::routes())
         .merge(batch::routes())
         .merge(results::routes())
         .merge(trace::routes())

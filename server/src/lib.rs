@@ -12,7 +12,9 @@
 //! | [`trace`] | keeps the nodes' trace events, and tells from them the way of a message and the steps of an election |
 //! | [`activity`], [`invariants`] | keep each node's recent times, and check the nodes' reports against each other |
 //! | [`messages`] | publishes and reads messages through the client library |
+//! | [`feeds`] | reads each topic once for all sockets and event streams |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
+//! | [`app_port`], [`app_figures`] | the port for applications' users, and its counters |
 //! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
 //! | [`request`] | what these routes share: handler state, parameters, error answers |
 //! | [`connection_limits`] | shares the file descriptors |
@@ -29,11 +31,14 @@
 #![recursion_limit = "256"]
 
 mod activity;
+mod app_figures;
+mod app_port;
 mod batch_message;
 mod cluster;
 mod connection_limits;
 mod connections;
 mod faults;
+mod feeds;
 mod gateway;
 mod goals;
 mod http;
@@ -49,6 +54,7 @@ mod node_login;
 mod notices;
 mod openapi;
 mod own_cluster;
+mod people;
 mod program;
 mod reach;
 mod reports;

@@ -77,9 +77,13 @@ async fn run(args: GatewayOptions, commit: &'static str) -> anyhow::Result<ExitC
     };
 
     let (url, links) = (gateway.local_url(), gateway.new_login_links.clone());
+    let users_url = gateway.app_port.as_ref().map(|port| port.url.clone());
     crate::logging::print(move || {
         // An error is ignored, because standard output may be closed.
         let _ = writeln!(std::io::stdout(), "Wiber: {url}");
+        if let Some(url) = users_url {
+            let _ = writeln!(std::io::stdout(), "Wiber for users: {url}");
+        }
         if let Some(links) = links {
             announce_tokens(&links, logs_json);
         }

@@ -58,6 +58,17 @@ fn origin(text: &str) -> Result<String, &'static str> {
         .ok_or("expected an origin without a path and without `*`, such as https://shop.example.org")
 }
 
+/// Returns the address under which this machine reaches a listener.
+pub(crate) fn from_here(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    address
+}
+
 impl ReachOptions {
     /// Returns the address to listen on. `port` is used if `--bind` names none.
     pub(crate) fn listen_address(&self, port: u16) -> SocketAddr {
@@ -86,13 +97,8 @@ impl ReachOptions {
     }
 
     /// Returns the URL under which this machine reaches a gateway that listens on `address`.
-    pub(crate) fn local_url(&self, mut address: SocketAddr) -> String {
-        if address.ip().is_unspecified() {
-            address.set_ip(match address {
-                SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-                SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-            });
-        }
+    pub(crate) fn local_url(&self, address: SocketAddr) -> String {
+        let address = from_here(address);
         format!("{}://{address}{}/", self.scheme(), self.prefix())
     }
 }

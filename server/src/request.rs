@@ -37,6 +37,8 @@ pub(crate) struct GatewayState {
     pub(crate) cluster: Cluster,
     pub(crate) supervisor: Supervisor,
     pub(crate) messages: Messages,
+    /// `None` without `--app-port`.
+    pub(crate) app_figures: Option<Arc<crate::app_figures::AppFigures>>,
     pub(crate) trends: crate::trends::Trends,
     pub(crate) sample: Arc<crate::sample::Sample>,
     pub(crate) notices: Arc<crate::notices::Notices>,

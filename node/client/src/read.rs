@@ -2,6 +2,7 @@
 
 mod asking;
 mod metered;
+mod queues;
 
 use bytes::Bytes;
 use wiber_protocol::line::{

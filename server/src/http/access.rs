@@ -45,7 +45,7 @@ pub(super) use self::restricted::provide_service;
 
 /// An extension of each request. It is cancelled when a request on the same connection has a valid token.
 #[derive(Clone)]
-pub(super) struct Authenticated(pub(super) CancellationToken);
+pub(crate) struct Authenticated(pub(crate) CancellationToken);
 
 /// The settings of the access control.
 pub(crate) struct Access {
@@ -112,7 +112,14 @@ pub(super) async fn check(
             .grant(token)
             .or_else(|| access.keyring.session(token))
     });
-    let grant = grant.or(ticket);
+    // A ticket's limits also hold on the gateway's machine, where developers try them.
+    let grant = match grant.map(Ok).or(ticket).transpose() {
+        Ok(grant) => grant,
+        Err(denied) => {
+            super::audit::note_role(&request, None);
+            return with_challenge(refusal(&request, &denied).into_response());
+        }
+    };
     if let (Some(_), Some(Authenticated(connection))) = (&grant, request.extensions().get()) {
         connection.cancel();
     }

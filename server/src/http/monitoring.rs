@@ -16,8 +16,10 @@ use serde_json::json;
 use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_process};
 
 use crate::{
+    app_figures::AppFigures,
     cluster::Cluster,
     connections::Connections,
+    feeds::Feeds,
     notices::Notices,
     openapi::{Routes, Section},
     request::ApiError,
@@ -30,7 +32,9 @@ const OTHER: &str = "other";
 pub(super) struct Metrics {
     cluster: Cluster,
     connections: Arc<Connections>,
+    feeds: Arc<Feeds>,
     notices: Arc<Notices>,
+    app_figures: Option<Arc<AppFigures>>,
     /// The answered requests by route and method.
     requests: Mutex<BTreeMap<(String, &'static str), Requests>>,
 }
@@ -96,11 +100,19 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
 }
 
 impl Metrics {
-    pub(super) fn new(cluster: Cluster, connections: Arc<Connections>, notices: Arc<Notices>) -> Arc<Self> {
+    pub(super) fn new(
+        cluster: Cluster,
+        connections: Arc<Connections>,
+        feeds: Arc<Feeds>,
+        notices: Arc<Notices>,
+        app_figures: Option<Arc<AppFigures>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             cluster,
             connections,
+            feeds,
             notices,
+            app_figures,
             requests: Mutex::default(),
         })
     }
@@ -136,6 +148,10 @@ impl Metrics {
             u8::from(view.leader().is_some()),
         );
         self.connections.render(&mut page);
+        self.feeds.render(&mut page);
+        if let Some(figures) = &self.app_figures {
+            figures.render(&mut page);
+        }
         self.render_requests(&mut page);
         render_process(&mut page);
         page.text

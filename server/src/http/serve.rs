@@ -52,6 +52,17 @@ const HEAD_LIMITS: HeadLimits = HeadLimits {
 /// Timeout for the requests that are still in progress at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How many new connections can wait to be accepted. Thousands of clients reconnect together after a restart.
+const BACKLOG: i32 = 4_096;
+
+/// Opens a port. Also returns its address, which tells the number of a port 0.
+pub(crate) async fn listen(wanted: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let listener = TcpListener::bind(wanted).await?;
+    socket2::SockRef::from(&listener).listen(BACKLOG)?;
+    let address = listener.local_addr()?;
+    Ok((listener, address))
+}
+
 /// Serves connections until `closing` is cancelled, then waits up to [`DRAIN_TIMEOUT`] for the requests in progress.
 /// Requests that take longer are aborted.
 pub(crate) async fn serve(

@@ -191,6 +191,11 @@ impl Home {
         (self.gateway, self.stdout) = (Some(gateway), Some(stdout));
     }
 
+    /// Waits for a further line of the gateway's standard output.
+    pub(crate) fn next_line(&mut self) -> String {
+        self.stdout.as_mut().unwrap().lines().next().unwrap().unwrap()
+    }
+
     /// Ends the gateway with a signal and returns its exit status.
     pub(crate) fn end_gateway(&mut self, signal: Signal) -> ExitStatus {
         let mut gateway = self.gateway.take().unwrap();

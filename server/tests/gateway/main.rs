@@ -11,10 +11,12 @@
 
 mod access;
 mod all_queues;
+mod app_port;
 mod ellipsis;
 mod events;
 mod fake_node;
 mod faults;
+mod feeds;
 mod files;
 mod functions;
 mod groups;
@@ -36,6 +38,7 @@ mod refusals;
 mod rendering;
 mod rest;
 mod results;
+mod resuming;
 mod schedules;
 mod slow_readers;
 mod socket;

@@ -21,7 +21,7 @@ pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
 
 /// The node that has answered a read.
 pub(crate) struct Source {
-    node: usize,
+    pub(super) node: usize,
     pub(crate) cluster: Option<ClusterId>,
 }
 
@@ -141,7 +141,7 @@ impl Inner {
         }
     }
 
-    async fn ask_node(
+    pub(super) async fn ask_node(
         &self,
         node: usize,
         command: &Bytes,

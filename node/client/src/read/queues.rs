@@ -1,0 +1,51 @@
+//! Tells queues from other topics. A listing of groups alone cannot, because a node that is behind answers it, too.
+
+use futures_util::future::try_join_all;
+use wiber_protocol::{
+    jobs::QUEUE_GROUP,
+    line::{Command, Consistency, Reply},
+};
+
+use super::{Read, ReadError, ReadFrom};
+use crate::{Client, Inner};
+
+impl Client {
+    /// Returns for each topic whether it is a queue. One strong read of the first topic serves all of them.
+    pub async fn are_queues(&self, topics: &[String]) -> Result<Vec<bool>, ReadError> {
+        let Some(first) = topics.first() else {
+            return Ok(Vec::new());
+        };
+        let (_, current) = self
+            .inner
+            .read_with_source(&Read::new(first, ReadFrom::Last).limit(0))
+            .await?;
+        let questions: Vec<_> = topics
+            .iter()
+            .map(|topic| self.inner.is_queue_at(current.node, topic))
+            .collect();
+        try_join_all(questions).await
+    }
+}
+
+impl Inner {
+    async fn is_queue_at(&self, node: usize, topic: &str) -> Result<bool, ReadError> {
+        let mut command = Vec::new();
+        Command::Groups { pattern: Some(topic) }.write(&mut command)?;
+        let asked = self
+            .ask_node(
+                node,
+                &command.into(),
+                Consistency::Local,
+                self.options.attempt_timeout,
+            )
+            .await;
+        let answer = asked.map_err(|reason| ReadError::Unavailable(self.named(node, &reason.to_string())))?;
+        if !matches!(Reply::parse(&answer.reply), Some(Reply::GroupsEnd { .. })) {
+            return Err(ReadError::Unavailable(self.named(node, &answer.reply)));
+        }
+        Ok(answer
+            .groups
+            .iter()
+            .any(|found| found.line.topic == topic && found.line.group == QUEUE_GROUP))
+    }
+}

@@ -1,0 +1,194 @@
+//! The port for applications' users. It speaks Centrifugo's client protocol: a channel is a topic, and a publication is a record.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`routes`], [`socket`] | accept a WebSocket, and move its frames |
+//! | [`session`], [`cursor`] | run a socket's commands, and deliver its subscriptions |
+//! | [`store`] | the only way to the cluster. Each method takes the [`user`] |
+//! | [`roster`], [`mailbox`] | find the sockets for presence, typing, news and removals |
+//! | [`keys`], [`token`], [`rights`], [`limits`] | who a user is, and what that user may do |
+//! | [`wire`], [`payload`], [`position`], [`refusal`] | the protocol's messages, data, epochs and codes |
+
+mod cursor;
+mod keys;
+mod limits;
+mod mailbox;
+mod payload;
+mod port;
+mod position;
+mod refusal;
+mod rights;
+mod roster;
+mod routes;
+mod session;
+mod socket;
+mod store;
+mod token;
+mod user;
+mod wire;
+
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use wiber_client::Client;
+use wiber_net::pending::Pending;
+
+use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store};
+use crate::{
+    app_figures::AppFigures,
+    cluster::Cluster,
+    connections::Connections,
+    http,
+    messages::Messages,
+    people::People,
+    reach::{Https, ReachOptions},
+    ws::Sockets,
+};
+
+/// Beyond this many sockets without a token, the address with the most of them loses its oldest one.
+const MAX_STRANGERS: usize = 2_048;
+
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_field_names, reason = "the fields are named like their flags")]
+pub(crate) struct AppPortOptions {
+    /// Open this port for the users of an application, who connect with Centrifugo's SDKs
+    #[arg(
+        long,
+        env = "WIBER_APP_PORT",
+        value_name = "PORT",
+        requires = "app_secret_file"
+    )]
+    app_port: Option<u16>,
+    /// File that verifies the users' tokens: one HMAC secret on each line, or public keys (PEM)
+    #[arg(
+        long,
+        env = "WIBER_APP_SECRET_FILE",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "app_port"
+    )]
+    app_secret_file: Option<PathBuf>,
+    /// IP address of the port for users [default: that of --bind]
+    #[arg(long, env = "WIBER_APP_BIND", value_name = "ADDRESS", requires = "app_port")]
+    app_bind: Option<IpAddr>,
+    /// Accept only tokens with this `aud` [default: only tokens without one]
+    #[arg(long, env = "WIBER_APP_AUDIENCE", value_name = "NAME", requires = "app_port")]
+    app_audience: Option<String>,
+    /// Change a limit of each user (repeatable): sockets=20, subscriptions=500, messages=20 and reads=100 a second,
+    /// size=65536 bytes, conversations=60 new ones an hour
+    #[arg(
+        long,
+        env = "WIBER_APP_LIMIT",
+        value_name = "NAME=NUMBER",
+        value_delimiter = ',',
+        requires = "app_port"
+    )]
+    app_limit: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AppPortError {
+    #[error("{0}")]
+    Limit(String),
+    #[error("cannot use --app-secret-file {0}")]
+    Keys(io::Error),
+    #[error("cannot listen on {0} for users: {1} (see --app-port and --app-bind)")]
+    Listen(SocketAddr, io::Error),
+}
+
+/// The port with valid settings and an open listener, ready to [start](Self::start).
+pub(crate) struct AppPort {
+    listener: TcpListener,
+    /// The URL for a client on this machine.
+    pub(crate) url: String,
+    keys: Keys,
+    limits: Limits,
+}
+
+/// The parts of the gateway that the port works with.
+pub(crate) struct GatewayParts {
+    pub client: Client,
+    pub messages: Messages,
+    pub cluster: Cluster,
+    /// These are the port's own, so that users take neither connections nor memory from the backend.
+    pub connections: Arc<Connections>,
+    pub sockets: Sockets,
+    pub tls: Option<Https>,
+    /// That of the other sockets.
+    pub ping_interval: Duration,
+    pub closing: CancellationToken,
+}
+
+impl AppPort {
+    /// Returns `None` if the options ask for no port.
+    pub(crate) async fn bind(
+        options: AppPortOptions,
+        reach: &ReachOptions,
+    ) -> Result<Option<Self>, AppPortError> {
+        let Some((port, path)) = options.app_port.zip(options.app_secret_file) else {
+            return Ok(None);
+        };
+        let limits = Limits::with(&options.app_limit).map_err(AppPortError::Limit)?;
+        let keys = Keys::follow(path, options.app_audience).map_err(AppPortError::Keys)?;
+        let wanted = SocketAddr::new(options.app_bind.unwrap_or(reach.listen_address(port).ip()), port);
+        let (listener, address) = http::listen(wanted)
+            .await
+            .map_err(|error| AppPortError::Listen(wanted, error))?;
+        let url = format!(
+            "{}://{}{}",
+            reach.scheme().replace("http", "ws"),
+            crate::reach::from_here(address),
+            routes::SOCKET_PATH
+        );
+        Ok(Some(Self {
+            listener,
+            url,
+            keys,
+            limits,
+        }))
+    }
+
+    /// Serves users until the gateway closes.
+    pub(crate) fn start(self, parts: GatewayParts) -> Arc<AppFigures> {
+        let (figures, max_sockets) = (Arc::<AppFigures>::default(), parts.connections.limits.waiting);
+        figures.max_sockets.store(max_sockets, Relaxed);
+        let port = Arc::new_cyclic(|port: &Weak<Port>| {
+            let port = port.clone();
+            let people = People::start(parts.client.clone(), move |event| {
+                if let Some(port) = port.upgrade() {
+                    port.roster.tell(&port.store, &event);
+                }
+            });
+            Port {
+                keys: self.keys,
+                store: Store::new(parts.messages, parts.client, people, parts.cluster),
+                roster: Roster::new(self.limits, figures.clone()).into(),
+                strangers: Pending::new(max_sockets.div_ceil(4).min(MAX_STRANGERS)),
+                // This makes Centrifugo's 25 s, which wakes a phone less often.
+                ping_s: (parts.ping_interval * 5 / 3)
+                    .as_secs()
+                    .try_into()
+                    .unwrap_or(u32::MAX),
+                closing: parts.closing.clone(),
+            }
+        });
+        let upkeep = port.clone().keep_up();
+        tokio::spawn(parts.closing.clone().run_until_cancelled_owned(upkeep));
+        let router = routes::router(port, parts.sockets);
+        tokio::spawn(http::serve(
+            self.listener,
+            parts.tls,
+            parts.connections,
+            router,
+            parts.closing,
+        ));
+        figures
+    }
+}

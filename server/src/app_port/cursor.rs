@@ -1,0 +1,99 @@
+//! Turns the events of a topic's shared reader into frames. It stops at anything that would make the client's position wrong.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use tokio::time::{Instant, Sleep, sleep_until};
+use wiber_client::SubscriptionEvent;
+
+use super::{
+    limits::{Account, Pace},
+    payload::publication,
+    store::{Following, size_of_body},
+    wire::{
+        Codec,
+        reply::{Pushed, Reply},
+    },
+};
+use crate::feeds::{Encoding, Event};
+
+/// A paused recovery waits this much longer, so that it writes several records at once.
+const PAUSE_STEP: Duration = Duration::from_millis(5);
+
+/// Why a cursor delivers nothing more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The topic has its first record. The client needs the new epoch before it saves an offset.
+    FirstRecord,
+    /// Records were deleted before the client got them, or the topic or the cluster was replaced.
+    Loss,
+}
+
+pub(super) struct Cursor {
+    following: Following,
+    /// Holds a recovery to its user's pace.
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl Cursor {
+    pub(super) fn new(following: Following) -> Box<Self> {
+        Box::new(Self {
+            following,
+            pause: None,
+        })
+    }
+
+    pub(super) fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+        codec: Codec,
+        account: &Account,
+    ) -> Poll<Result<Bytes, Stop>> {
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(context));
+            self.pause = None;
+        }
+        let record = loop {
+            match ready!(self.following.reader.poll_next_unpin(context)) {
+                Some(Event::Record(record)) => break record,
+                Some(Event::Notice(notice))
+                    if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
+                Some(Event::Live) => {}
+                Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::Loss)),
+            }
+        };
+        match self.following.epoch.origin {
+            None => return Poll::Ready(Err(Stop::FirstRecord)),
+            Some(origin) if record.line.log_index < origin => return Poll::Ready(Err(Stop::Loss)),
+            Some(_) => {}
+        }
+        if record.line.offset <= self.following.end {
+            let until = account.spend(Pace::Records, size_of_body(&record.line), Instant::now());
+            self.pause = until.map(|until| Box::pin(sleep_until(until + PAUSE_STEP)));
+        }
+        let encoding = match codec {
+            Codec::Json => Encoding::AppJson,
+            Codec::Protobuf => Encoding::AppProtobuf,
+        };
+        Poll::Ready(Ok(record.encoded(encoding, |record| {
+            codec.encode(&Reply::push(
+                &record.line.topic,
+                Pushed::Pub(publication(codec, &record.line)),
+            ))
+        })))
+    }
+
+    /// Returns whether the reader has opened a later topic than the one whose epoch the client has.
+    fn is_replaced(&self) -> bool {
+        let Following { reader, epoch, .. } = &self.following;
+        epoch.origin.is_some()
+            && reader
+                .topic_end()
+                .is_some_and(|end| end.cluster != epoch.cluster || end.origin.created_index > epoch.origin)
+    }
+}

@@ -1,0 +1,200 @@
+//! The limits of one user, over all of that user's sockets on this gateway.
+//!
+//! A rate is one point in time: when the user's past use is paid off (the generic cell rate algorithm).
+
+use std::{
+    num::NonZeroU32,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::refusal::Refusal;
+use crate::app_figures::Cause;
+
+/// A user may use up this much of a rate at once.
+const BURST: Duration = Duration::from_secs(5);
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_hours(1);
+/// For each allowed read, a user gets this many stored records of up to 1 KiB.
+const RECORDS_PER_READ: u32 = 100;
+/// A frame has room for this much beside a message, because an SDK sends all its subscriptions in one frame.
+const COMMANDS_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub sockets: u32,
+    pub subscriptions: u32,
+    messages_per_s: u32,
+    reads_per_s: u32,
+    pub size_bytes: u32,
+    conversations_per_h: u32,
+}
+
+impl Limits {
+    /// Returns the defaults with these changes, each of the form `NAME=NUMBER`.
+    pub(super) fn with(changes: &[String]) -> Result<Self, String> {
+        let mut limits = Self {
+            sockets: 20,
+            subscriptions: 500,
+            messages_per_s: 20,
+            reads_per_s: 100,
+            size_bytes: 64 << 10,
+            conversations_per_h: 60,
+        };
+        for change in changes {
+            let usage = || {
+                format!(
+                    "--app-limit {change}: expected NAME=NUMBER with a number from 1 on; the names are sockets, \
+                     subscriptions, messages, reads, size and conversations"
+                )
+            };
+            let (name, value) = change.split_once('=').ok_or_else(usage)?;
+            let limit = match name {
+                "sockets" => &mut limits.sockets,
+                "subscriptions" => &mut limits.subscriptions,
+                "messages" => &mut limits.messages_per_s,
+                "reads" => &mut limits.reads_per_s,
+                "size" => &mut limits.size_bytes,
+                "conversations" => &mut limits.conversations_per_h,
+                _ => return Err(usage()),
+            };
+            *limit = value.parse::<NonZeroU32>().map_err(|_| usage())?.get();
+        }
+        Ok(limits)
+    }
+
+    /// Returns the size of the largest frame. A larger one closes the socket.
+    pub(super) fn frame_bytes(&self) -> usize {
+        2 * self.size_bytes as usize + COMMANDS_BYTES
+    }
+}
+
+/// A use that is refused beyond its rate.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rate {
+    Messages,
+    Typing,
+    Reads,
+    Conversations,
+}
+
+/// A use that waits beyond its rate.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Pace {
+    /// All frames and commands, so that refusals take little of the gateway's time, too.
+    Input,
+    /// Records that are read from the log for this user alone.
+    Records,
+}
+
+/// What one user has used. It outlives the user's sockets until it [is settled](Self::is_settled).
+pub(super) struct Account {
+    pub limits: Limits,
+    pub sockets: AtomicU32,
+    pub subscriptions: AtomicU32,
+    rates: Mutex<[Instant; 4]>,
+    paces: Mutex<[Instant; 2]>,
+}
+
+impl Account {
+    pub(super) fn new(limits: Limits, now: Instant) -> Self {
+        Self {
+            limits,
+            sockets: 0.into(),
+            subscriptions: 0.into(),
+            rates: Mutex::new([now; 4]),
+            paces: Mutex::new([now; 2]),
+        }
+    }
+
+    /// Counts one use, or refuses it.
+    pub(super) fn take(&self, rate: Rate, now: Instant) -> Result<(), Refusal> {
+        let limits = &self.limits;
+        let (count, period, cause, unit) = match rate {
+            Rate::Messages | Rate::Typing => (
+                limits.messages_per_s,
+                SECOND,
+                Cause::Messages,
+                "messages a second",
+            ),
+            Rate::Reads => (limits.reads_per_s, SECOND, Cause::Reads, "reads a second"),
+            Rate::Conversations => (
+                limits.conversations_per_h,
+                HOUR,
+                Cause::Conversations,
+                "new conversations an hour",
+            ),
+        };
+        let paid_at = &mut self.rates.lock()[rate as usize];
+        let later = now.max(*paid_at) + period / count;
+        if later > now + period.max(BURST) {
+            return Err(Refusal::too_fast(cause, &format!("a user has {count} {unit}")));
+        }
+        *paid_at = later;
+        Ok(())
+    }
+
+    /// Takes back a new conversation whose first message was not stored.
+    pub(super) fn refund_conversation(&self) {
+        self.rates.lock()[Rate::Conversations as usize] -= HOUR / self.limits.conversations_per_h;
+    }
+
+    /// Counts one item of this size. Returns until when the user must wait, if at all.
+    pub(super) fn spend(&self, pace: Pace, bytes: usize, now: Instant) -> Option<Instant> {
+        let Limits {
+            messages_per_s,
+            reads_per_s,
+            size_bytes,
+            ..
+        } = self.limits;
+        let (per_s, unit_bytes) = match pace {
+            // A command and its frame count as one each.
+            Pace::Input => (
+                messages_per_s.saturating_add(reads_per_s).saturating_mul(4),
+                (size_bytes / 16).max(4 << 10),
+            ),
+            Pace::Records => (reads_per_s.saturating_mul(RECORDS_PER_READ), 1 << 10),
+        };
+        let units = 1 + u32::try_from(bytes).unwrap_or(u32::MAX) / unit_bytes;
+        let paid_at = &mut self.paces.lock()[pace as usize];
+        *paid_at = now.max(*paid_at) + SECOND * units / per_s;
+        (*paid_at > now + BURST).then(|| *paid_at - BURST)
+    }
+
+    /// Returns whether a new account would be the same.
+    pub(super) fn is_settled(&self, now: Instant) -> bool {
+        self.sockets.load(Relaxed) == 0
+            && self
+                .rates
+                .lock()
+                .iter()
+                .chain(&*self.paces.lock())
+                .all(|paid_at| *paid_at <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_followed_by_the_rate_and_refusals_cost_nothing() {
+        let now = Instant::now();
+        let account = Account::new(Limits::with(&[]).unwrap(), now);
+        let taken = |rate, at| (0..1_000).filter(|_| account.take(rate, at).is_ok()).count();
+        assert_eq!([now, now + SECOND].map(|at| taken(Rate::Messages, at)), [100, 20]);
+        assert_eq!(taken(Rate::Conversations, now), 60);
+        assert!(!account.is_settled(now + HOUR / 2) && account.is_settled(now + HOUR));
+    }
+
+    #[test]
+    fn large_records_count_by_their_size() {
+        let now = Instant::now();
+        let account = Account::new(Limits::with(&["reads=1".to_owned()]).unwrap(), now);
+        assert_eq!(account.spend(Pace::Records, 499 << 10, now), None);
+        assert_eq!(account.spend(Pace::Records, 99 << 10, now), Some(now + SECOND));
+    }
+}

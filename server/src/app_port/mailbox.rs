@@ -1,0 +1,105 @@
+//! What other tasks have for one socket: answers, events of other users, and the order to close. Records do not pass here.
+
+use std::{sync::Arc, task::Waker};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    refusal::{Ending, Refusal},
+    wire::{Codec, reply::Reply},
+};
+use crate::connections::{Charge, Connection};
+
+/// A socket is closed as slow when more events than this wait for it.
+const MAX_EVENT_BYTES: usize = 1 << 20;
+
+pub(super) enum Letter {
+    Frame(Bytes),
+    /// A frame that only a user who may subscribe to this channel gets.
+    About(Arc<str>, Bytes),
+    /// Ends the subscription to this channel.
+    End(Arc<str>, Ending),
+}
+
+pub(super) struct Mailbox {
+    pub codec: Codec,
+    pub connection: Arc<Connection>,
+    contents: Mutex<Contents>,
+}
+
+#[derive(Default)]
+struct Contents {
+    letters: Vec<(Letter, Charge)>,
+    event_bytes: usize,
+    closed: Option<Refusal>,
+    reader: Option<Waker>,
+}
+
+impl Contents {
+    fn wake(&self) {
+        self.reader.iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+impl Mailbox {
+    pub(super) fn new(codec: Codec, connection: Arc<Connection>) -> Self {
+        Self {
+            codec,
+            connection,
+            contents: Mutex::default(),
+        }
+    }
+
+    /// Adds a reply of the socket's own session. It needs no bound, because the next command waits for an empty mailbox.
+    pub(super) fn reply(&self, reply: &Reply) {
+        let frame = self.codec.encode(reply);
+        let (charge, mut contents) = (self.connection.charge(frame.len()), self.contents.lock());
+        contents.letters.push((Letter::Frame(frame), charge));
+        contents.wake();
+    }
+
+    /// Adds an event.
+    pub(super) fn post(&self, letter: Letter) {
+        let bytes = size_of::<Letter>()
+            + match &letter {
+                Letter::Frame(frame) | Letter::About(_, frame) => frame.len(),
+                Letter::End(..) => 0,
+            };
+        let mut contents = self.contents.lock();
+        if contents.event_bytes > MAX_EVENT_BYTES {
+            contents.closed.get_or_insert(Refusal::SLOW);
+        } else {
+            contents.event_bytes += bytes;
+            contents.letters.push((letter, self.connection.charge(bytes)));
+        }
+        contents.wake();
+    }
+
+    /// Makes the socket close. The first reason counts.
+    pub(super) fn close(&self, reason: Refusal) {
+        let mut contents = self.contents.lock();
+        contents.closed.get_or_insert(reason);
+        contents.wake();
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), Refusal> {
+        self.contents.lock().closed.clone().map_or(Ok(()), Err)
+    }
+
+    /// Takes all letters, or returns why the socket must close. The next change wakes `reader`.
+    pub(super) fn take(&self, reader: &Waker) -> Result<impl Iterator<Item = Letter> + use<>, Refusal> {
+        let mut contents = self.contents.lock();
+        if let Some(reason) = &contents.closed {
+            return Err(reason.clone());
+        }
+        contents
+            .reader
+            .get_or_insert_with(|| reader.clone())
+            .clone_from(reader);
+        contents.event_bytes = 0;
+        Ok(std::mem::take(&mut contents.letters)
+            .into_iter()
+            .map(|(letter, _)| letter))
+    }
+}

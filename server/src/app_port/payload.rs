@@ -1,0 +1,148 @@
+//! Turns a user's data into a record, and a record into a publication.
+//!
+//! A record has only bytes, so its kind is read from them: JSON, text or binary. Text in a conversation is stored as
+//! `<sender>: <text>`, like that of the other ports.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use serde_json::Value;
+use wiber_client::RecordLine;
+use wiber_protocol::{
+    conversation::{HEADER_SENDER, split_sender},
+    topic_op::CONVERSATION_PREFIX,
+};
+
+use super::{
+    refusal::Refusal,
+    wire::{
+        Codec,
+        reply::{ClientInfo, Publication},
+    },
+};
+
+/// Deeper JSON counts as text. It could overflow the parser of a reader, again at each recovery.
+const MAX_DEPTH: usize = 64;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Payload<'a> {
+    Json(&'a str),
+    Text(Cow<'a, str>),
+    Binary(&'a [u8]),
+}
+
+/// Parses JSON that every SDK can read. This leaves out huge numbers and halves of surrogate pairs, too.
+pub(super) fn safe_json(text: &[u8]) -> Option<Value> {
+    fn depth(value: &Value) -> usize {
+        match value {
+            Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+            Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+            _ => 0,
+        }
+    }
+    serde_json::from_slice(text)
+        .ok()
+        .filter(|value| depth(value) <= MAX_DEPTH)
+}
+
+impl<'a> Payload<'a> {
+    /// Reads the `data` of a client.
+    pub(super) fn received(codec: Codec, data: &'a [u8]) -> Result<Self, Refusal> {
+        Ok(match (codec, str::from_utf8(data), safe_json(data)) {
+            _ if data.is_empty() => return Err(Refusal::bad_request("`data` is missing")),
+            (Codec::Json, _, Some(Value::String(text))) => Self::Text(text.into()),
+            (_, Ok(json), Some(_)) => Self::Json(json),
+            (Codec::Json, ..) => {
+                return Err(Refusal::bad_request(
+                    "`data` has over 64 levels, a huge number or broken Unicode",
+                ));
+            }
+            (Codec::Protobuf, Ok(text), None) => Self::Text(text.into()),
+            (Codec::Protobuf, Err(_), _) => Self::Binary(data),
+        })
+    }
+
+    /// Reads the body of a record with this header `sender`. Also returns who has sent it.
+    pub(super) fn stored(body: &'a [u8], topic: &str, header: Option<&'a str>) -> (Option<&'a str>, Self) {
+        match str::from_utf8(body) {
+            Err(_) => (header, Self::Binary(body)),
+            Ok(json) if safe_json(body).is_some() => (header, Self::Json(json)),
+            Ok(text) => {
+                let (sender, text) = split_sender(text, topic, header);
+                (sender, Self::Text(text.into()))
+            }
+        }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Json(json) => json.as_bytes(),
+            Self::Text(text) => text.as_bytes(),
+            Self::Binary(bytes) => bytes,
+        }
+    }
+
+    /// Returns the body to store. Outside conversations, a text gets the prefix only if it would be misread, like `42`.
+    pub(super) fn body(&self, sender: &str, topic: &str) -> Vec<u8> {
+        let is_misread = || Payload::stored(self.bytes(), topic, Some(sender)).1 != *self;
+        match self {
+            Self::Text(text) if topic.starts_with(CONVERSATION_PREFIX) || is_misread() => {
+                format!("{sender}: {text}").into()
+            }
+            _ => self.bytes().to_vec(),
+        }
+    }
+
+    /// Returns the `data` for a client.
+    pub(super) fn data(&self, codec: Codec) -> Vec<u8> {
+        match (codec, self) {
+            (Codec::Json, Self::Text(text)) => Value::from(&**text).to_string().into(),
+            (Codec::Json, Self::Binary(bytes)) => format!("\"{}\"", BASE64.encode(bytes)).into(),
+            _ => self.bytes().to_vec(),
+        }
+    }
+
+    fn encoding(&self, codec: Codec) -> Option<&'static str> {
+        match (self, codec) {
+            (Self::Json(_), _) => None,
+            (Self::Text(_), _) => Some("text"),
+            (Self::Binary(_), Codec::Json) => Some("base64"),
+            (Self::Binary(_), Codec::Protobuf) => Some("binary"),
+        }
+    }
+}
+
+/// Returns the beginning of the stored ids of `user`, so that nobody can use up the id of another user.
+pub(super) fn id_prefix(user: &str) -> String {
+    format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
+}
+
+/// Returns a record as users see it. Its key and its other headers stay with the backend.
+pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
+    let body = record.body().unwrap_or_else(|error| {
+        tracing::error!(%error, record.topic, record.offset, "delivering a record as the text that its node has sent");
+        record.text.clone().into()
+    });
+    let header = record.headers.get(HEADER_SENDER).map(String::as_str);
+    let (sender, payload) = Payload::stored(&body, &record.topic, header);
+    let given_id = header.and_then(|user| record.id.strip_prefix(&id_prefix(user)));
+    let mut tags = BTreeMap::from([
+        ("id".to_owned(), given_id.unwrap_or(&record.id).to_owned()),
+        ("time".to_owned(), (record.corrected_us / 1_000).to_string()),
+        ("lamport".to_owned(), record.logical_time.to_string()),
+    ]);
+    tags.extend(
+        payload
+            .encoding(codec)
+            .map(|name| ("encoding".to_owned(), name.to_owned())),
+    );
+    Publication {
+        data: payload.data(codec),
+        info: sender.map(|user| ClientInfo {
+            user: user.to_owned(),
+            ..ClientInfo::default()
+        }),
+        offset: record.offset,
+        tags,
+    }
+}

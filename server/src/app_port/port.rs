@@ -1,0 +1,40 @@
+//! What all sockets of the port share.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use wiber_net::pending::Pending;
+
+use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
+
+/// A topic that has become a queue is closed to users within this time.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Port {
+    pub keys: Keys,
+    pub store: Store,
+    pub roster: Arc<Roster>,
+    /// The sockets that have not shown a token yet.
+    pub strangers: Pending,
+    pub ping_s: u32,
+    pub closing: CancellationToken,
+}
+
+impl Port {
+    pub(super) fn count(&self, refusal: &Refusal) {
+        if let Some(cause) = refusal.cause {
+            self.roster.figures.count(cause);
+        }
+    }
+
+    /// Does the regular work. Never returns.
+    pub(super) async fn keep_up(self: Arc<Self>) {
+        loop {
+            sleep(REVIEW_INTERVAL).await;
+            self.roster.forget_settled();
+            let queues = self.store.review_queues(self.roster.figures.sockets() > 0).await;
+            self.roster.deny(&queues);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides whether a client's saved position still names the same records.
+
+use std::{fmt, sync::Arc};
+
+use wiber_client::tails::TopicEnd;
+
+/// One life of a topic in one cluster. Offsets of different epochs have nothing to do with each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Epoch {
+    pub cluster: Arc<str>,
+    /// The log entry at which the topic's offsets began. `None` before its first record.
+    pub origin: Option<u64>,
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.origin {
+            Some(origin) => write!(f, "{}-{origin}", self.cluster),
+            None => f.write_str(&self.cluster),
+        }
+    }
+}
+
+/// The offsets that a topic stores.
+#[derive(Clone, Debug)]
+pub(super) struct Extent {
+    pub epoch: Epoch,
+    pub log_start_offset: u64,
+    pub high_watermark: u64,
+}
+
+impl From<&TopicEnd> for Extent {
+    fn from(end: &TopicEnd) -> Self {
+        Self {
+            epoch: Epoch {
+                cluster: end.cluster.clone(),
+                origin: end.origin.created_index,
+            },
+            log_start_offset: end.log_start_offset,
+            high_watermark: end.next_offset.saturating_sub(1),
+        }
+    }
+}
+
+impl Extent {
+    /// Returns whether a client that has everything up to `offset` can get all that follows.
+    /// At offset 0 the client has nothing, so any epoch will do.
+    pub(super) fn continues(&self, offset: u64, epoch: &str) -> bool {
+        (offset == 0 || epoch == self.epoch.to_string())
+            && (self.log_start_offset.saturating_sub(1)..=self.high_watermark).contains(&offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_holds_only_in_its_epoch_and_without_a_deletion_behind_it() {
+        let extent = |log_start_offset| Extent {
+            epoch: Epoch {
+                cluster: "c".into(),
+                origin: Some(7),
+            },
+            log_start_offset,
+            high_watermark: 9,
+        };
+        assert_eq!(
+            [0, 3, 4, 9, 10].map(|offset| extent(5).continues(offset, "c-7")),
+            [false, false, true, true, false]
+        );
+        for epoch in ["", "c", "c-3", "d-7"] {
+            assert!(extent(1).continues(0, epoch) && !extent(1).continues(1, epoch));
+        }
+    }
+}

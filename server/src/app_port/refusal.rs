@@ -1,0 +1,162 @@
+//! The protocol's codes for a refused command, a closed socket and an ended subscription.
+//!
+//! The SDKs act on the numbers. The texts are for the application's developer, and name nothing of the cluster.
+
+use std::borrow::Cow;
+
+use crate::app_figures::Cause;
+
+/// The codes from this one on close the socket. An SDK connects again after a code below 3500.
+const FIRST_CLOSE_CODE: u16 = 3000;
+
+/// An error in the answer to a command, or the reason to close a socket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub code: u16,
+    /// `None` for an ordinary event, which the metrics do not count.
+    pub cause: Option<Cause>,
+    /// At most 123 bytes if it closes the socket (RFC 6455, section 5.5).
+    pub text: Cow<'static, str>,
+}
+
+impl Refusal {
+    pub(super) const UNAVAILABLE: Self =
+        Self::new(100, Cause::Unavailable, "the cluster does not answer: try again");
+    pub(super) const OUTCOME_UNKNOWN: Self = Self::new(
+        100,
+        Cause::Unavailable,
+        "the message may have been stored: send it again with the same id",
+    );
+    pub(super) const NO_DISK: Self = Self::new(
+        100,
+        Cause::Disk,
+        "the cluster is short of disk space: try again later",
+    );
+    pub(super) const NO_TOPICS: Self = Self::new(
+        100,
+        Cause::Topics,
+        "the cluster has no room for a new channel: try again later",
+    );
+    pub(super) const DENIED: Self = Self::new(103, Cause::Permission, "permission denied");
+    pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
+    pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
+    pub(super) const UNRECOVERABLE: Self = Self::ordinary(112, "unrecoverable position");
+
+    pub(super) const SHUTDOWN: Self = Self::ordinary(3001, "shutdown");
+    pub(super) const EXPIRED: Self = Self::new(3005, Cause::ExpiredToken, "connection expired");
+    pub(super) const SLOW: Self = Self::new(3008, Cause::Slow, "slow");
+    pub(super) const RECONNECT: Self = Self::ordinary(3010, "insufficient state");
+    pub(super) const NO_PONG: Self = Self::ordinary(3012, "no pong");
+    /// The protocol's code 3504 would end the client for good, although some of the sockets may be dead.
+    pub(super) const TOO_MANY_SOCKETS: Self =
+        Self::new(3013, Cause::Sockets, "this user has too many sockets: close one");
+    pub(super) const CROWDED: Self = Self::new(
+        3013,
+        Cause::Connections,
+        "too many sockets have sent no token yet",
+    );
+    pub(super) const BAD_FRAME: Self = Self::new(
+        3501,
+        Cause::BadRequest,
+        "bad request: this is no command of the protocol",
+    );
+    pub(super) const OUT_OF_TURN: Self = Self::new(
+        3501,
+        Cause::BadRequest,
+        "bad request: send `connect` first, and only once",
+    );
+    pub(super) const STALE: Self = Self::new(3502, Cause::InvalidToken, "stale: no valid token in time");
+    pub(super) const REMOVED: Self = Self::new(3503, Cause::RemovedUser, "this user was removed");
+    pub(super) const LARGE_FRAME: Self = Self::new(1009, Cause::Size, "the frame is too large");
+
+    const fn new(code: u16, cause: Cause, text: &'static str) -> Self {
+        Self {
+            code,
+            cause: Some(cause),
+            text: Cow::Borrowed(text),
+        }
+    }
+
+    pub(super) const fn ordinary(code: u16, text: &'static str) -> Self {
+        Self {
+            code,
+            cause: None,
+            text: Cow::Borrowed(text),
+        }
+    }
+
+    fn worded(code: u16, cause: Cause, kind: &str, detail: &str) -> Self {
+        Self {
+            code,
+            cause: Some(cause),
+            text: format!("{kind}: {detail}").into(),
+        }
+    }
+
+    pub(super) fn over_limit(cause: Cause, detail: &str) -> Self {
+        Self::worded(106, cause, "limit exceeded", detail)
+    }
+
+    pub(super) fn bad_request(detail: &str) -> Self {
+        Self::worded(107, Cause::BadRequest, "bad request", detail)
+    }
+
+    pub(super) fn not_available(detail: &str) -> Self {
+        Self::worded(108, Cause::BadRequest, "not available", detail)
+    }
+
+    pub(super) fn too_fast(cause: Cause, detail: &str) -> Self {
+        Self::worded(111, cause, "too many requests", detail)
+    }
+
+    pub(super) fn invalid_token(detail: &'static str) -> Self {
+        Self::worded(3500, Cause::InvalidToken, "invalid token", detail)
+    }
+
+    pub(super) fn closes(&self) -> bool {
+        self.code >= FIRST_CLOSE_CODE
+    }
+
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self.code, 100 | 111)
+    }
+
+    /// Keeps the socket open, because only the token of one subscription is wrong.
+    pub(super) fn for_subscription(mut self) -> Self {
+        if self.closes() {
+            self.code = Self::DENIED.code;
+        }
+        self
+    }
+
+    /// Turns a temporary error into a code after which an SDK connects again.
+    pub(super) fn for_connection(mut self) -> Self {
+        self.code = match self.code {
+            100 => 3004,
+            111 => 3013,
+            code => code,
+        };
+        self
+    }
+}
+
+/// Why the gateway ends a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The user may no longer subscribe.
+    Denied,
+    /// The client must subscribe again, and learns from the answer whether it has lost anything.
+    Resubscribe,
+    /// The subscription's token has expired.
+    Expired,
+}
+
+impl Ending {
+    pub(super) fn code_and_reason(self) -> (u32, &'static str) {
+        match self {
+            Self::Denied => (2000, "permission denied"),
+            Self::Resubscribe => (2500, "insufficient state"),
+            Self::Expired => (2501, "subscription expired"),
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! What a user's tokens allow on a channel. Everything else is denied.
+//!
+//! Only the cluster knows whether a topic is a queue, so [`super::store`] adds that check.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+use wiber_protocol::{
+    conversation::{people_of, topic_of},
+    jobs::RESULTS_PREFIX,
+    line::check_topic,
+    pattern::Pattern,
+};
+
+/// The channel `#<user>` is no topic.
+pub(super) const PERSONAL_PREFIX: &str = "#";
+/// The beginnings of the topics that Wiber makes. Its hidden topics have no valid name.
+const OWN_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) enum Right {
+    #[serde(rename = "sub")]
+    Subscribe = 1,
+    #[serde(rename = "pub")]
+    Publish = 2,
+    #[serde(rename = "hst")]
+    History = 4,
+    #[serde(rename = "prs")]
+    Presence = 8,
+}
+
+/// A set of rights.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(from = "Vec<Right>")]
+pub(super) struct Allowed(u8);
+
+impl From<Vec<Right>> for Allowed {
+    fn from(rights: Vec<Right>) -> Self {
+        Self(rights.into_iter().fold(0, |set, right| set | right as u8))
+    }
+}
+
+impl Allowed {
+    fn has(self, right: Right) -> bool {
+        self.0 & right as u8 != 0
+    }
+}
+
+/// One item of the claim `caps`.
+#[derive(Debug, Deserialize)]
+pub(super) struct Cap {
+    channels: Vec<String>,
+    #[serde(rename = "match")]
+    matching: Option<Matching>,
+    allow: Allowed,
+}
+
+#[derive(Debug, Deserialize)]
+enum Matching {
+    /// `*` stands for any text.
+    #[serde(rename = "wildcard")]
+    Wildcard,
+}
+
+impl Cap {
+    fn names(&self, channel: &str) -> bool {
+        self.channels.iter().any(|name| match self.matching {
+            Some(Matching::Wildcard) => matches_wildcard(name, channel),
+            None => name == channel,
+        })
+    }
+}
+
+fn matches_wildcard(pattern: &str, channel: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
+        return pattern == channel;
+    };
+    let middle = channel
+        .strip_prefix(first)
+        .and_then(|rest| rest.strip_suffix(last));
+    middle
+        .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
+}
+
+/// The rights of one socket.
+#[derive(Debug, Default)]
+pub(super) struct Rights {
+    pub has_conversations: bool,
+    /// The first item that names a channel decides, as in Centrifugo.
+    pub caps: Vec<Cap>,
+    /// The claim `channels`, which only subscribes.
+    pub claimed: Vec<String>,
+    /// The claim `allow` of each subscription with a token, while that subscription lasts.
+    pub by_token: HashMap<String, Allowed>,
+}
+
+impl Rights {
+    pub(super) fn allow(&self, user: &str, right: Right, channel: &str) -> bool {
+        let subscribes = right == Right::Subscribe;
+        if let Some(owner) = channel.strip_prefix(PERSONAL_PREFIX) {
+            return subscribes && owner == user;
+        }
+        let cap = self.caps.iter().find(|cap| cap.names(channel));
+        is_open_to_users(channel)
+            && (self.has_conversations && is_conversation_of(user, channel)
+                || cap.is_some_and(|cap| cap.allow.has(right))
+                || self
+                    .by_token
+                    .get(channel)
+                    .is_some_and(|allowed| subscribes || allowed.has(right))
+                || subscribes && self.claimed.iter().any(|name| name == channel))
+    }
+}
+
+/// Returns whether `channel` is the one spelling of a conversation in which `user` takes part.
+pub(super) fn is_conversation_of(user: &str, channel: &str) -> bool {
+    people_of(channel).is_some_and(|[first, second]| {
+        (first == user || second == user) && topic_of(&first, &second).is_ok_and(|topic| topic == channel)
+    })
+}
+
+fn is_open_to_users(channel: &str) -> bool {
+    check_topic(channel).is_ok()
+        && Pattern::new(channel).is_ok_and(|pattern| pattern.is_literal())
+        && !OWN_PREFIXES.iter().any(|prefix| channel.starts_with(prefix))
+        // A node would take such a name for an option.
+        && !channel.starts_with("--")
+        && channel != wiber_api::faults::TOPIC
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_any_text_and_the_other_parts_do_not_overlap() {
+        for (pattern, yes, no) in [
+            ("a", "a", "ab"),
+            ("a.*", "a.b.c", "ba.c"),
+            ("a*a", "aa", "a"),
+            ("*b*c*", "abc", "cb"),
+        ] {
+            assert!(
+                matches_wildcard(pattern, yes) && !matches_wildcard(pattern, no),
+                "{pattern}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_first_cap_that_names_a_channel_decides() {
+        let caps =
+            r#"[{"channels":["a.x","b*"],"allow":[]},{"channels":["*"],"match":"wildcard","allow":["sub"]}]"#;
+        let rights = Rights {
+            caps: serde_json::from_str(caps).unwrap(),
+            ..Rights::default()
+        };
+        assert_eq!(
+            ["a.x", "a.y", "bc"].map(|channel| rights.allow("ada", Right::Subscribe, channel)),
+            [false, true, true]
+        );
+    }
+
+    #[test]
+    fn a_name_cannot_reach_into_the_conversation_of_others() {
+        assert!(is_conversation_of("a:b", "dm:a%3Ab:c"));
+        for (user, channel) in [
+            ("a:b", "dm:a:b:c"),
+            ("a%3Ab", "dm:a%3Ab:c"),
+            ("a", "dm:%61:b"),
+            ("a", "dm:A:b"),
+        ] {
+            assert!(!is_conversation_of(user, channel), "{user} in {channel}");
+        }
+    }
+}

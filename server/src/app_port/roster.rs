@@ -1,0 +1,291 @@
+//! Who is connected to this gateway, and to which channels. Events that are no records find their sockets here.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{
+    limits::{Account, Limits},
+    mailbox::{Letter, Mailbox},
+    payload::Payload,
+    refusal::{Ending, Refusal},
+    rights::PERSONAL_PREFIX,
+    store::Store,
+    user::User,
+    wire::{
+        Codec,
+        reply::{ClientInfo, Publication, Pushed, Reply, Visitor},
+    },
+};
+use crate::{
+    app_figures::{AppFigures, Cause},
+    people::{Admission, Event, Who},
+};
+
+/// Which events a subscription gets. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hears {
+    News,
+    Typing,
+    Joins,
+}
+
+/// The subscriptions to one channel. Their order lets an event skip all that do not hear it.
+type Listeners = BTreeMap<(Hears, u64), (Arc<Who>, Arc<Mailbox>)>;
+
+pub(super) struct Roster {
+    pub limits: Limits,
+    pub figures: Arc<AppFigures>,
+    accounts: Mutex<HashMap<String, Arc<Account>>>,
+    sockets: Mutex<HashMap<u64, (Admission, Arc<Mailbox>)>>,
+    channels: Mutex<HashMap<Arc<str>, Listeners>>,
+    last_id: AtomicU64,
+}
+
+/// One of a user's sockets, until it is dropped.
+pub(super) struct Seat {
+    roster: Arc<Roster>,
+    pub account: Arc<Account>,
+    id: u64,
+}
+
+/// One of a user's subscriptions, until it is dropped.
+pub(super) struct Listener {
+    roster: Arc<Roster>,
+    account: Arc<Account>,
+    pub channel: Arc<str>,
+    key: (Hears, u64),
+}
+
+impl Roster {
+    pub(super) fn new(limits: Limits, figures: Arc<AppFigures>) -> Self {
+        Self {
+            limits,
+            figures,
+            accounts: Mutex::default(),
+            sockets: Mutex::default(),
+            channels: Mutex::default(),
+            last_id: 0.into(),
+        }
+    }
+
+    /// Counts a socket of `user`, or refuses it.
+    pub(super) fn seat(self: &Arc<Self>, user: &str) -> Result<Seat, Refusal> {
+        let mut accounts = self.accounts.lock();
+        let account = accounts
+            .entry(user.to_owned())
+            .or_insert_with(|| Account::new(self.limits, Instant::now()).into());
+        if account.sockets.load(Relaxed) >= self.limits.sockets {
+            return Err(Refusal::TOO_MANY_SOCKETS);
+        }
+        if account.sockets.fetch_add(1, Relaxed) == 0 {
+            self.figures.users.fetch_add(1, Relaxed);
+        }
+        self.figures.sockets.fetch_add(1, Relaxed);
+        Ok(Seat {
+            roster: self.clone(),
+            account: account.clone(),
+            id: self.last_id.fetch_add(1, Relaxed),
+        })
+    }
+
+    /// Counts a subscription of `user`, or refuses it. It gets events from [`Listener::start`] on.
+    pub(super) fn listener(
+        self: &Arc<Self>,
+        user: &User,
+        channel: &str,
+        hears: Hears,
+    ) -> Result<Listener, Refusal> {
+        let max = self.limits.subscriptions;
+        let counted = user
+            .account
+            .subscriptions
+            .fetch_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
+        // The error is temporary, because the user's dead sockets still count for a while.
+        counted.map_err(|_| {
+            Refusal::too_fast(Cause::Subscriptions, &format!("a user has {max} subscriptions"))
+        })?;
+        self.figures.subscriptions.fetch_add(1, Relaxed);
+        Ok(Listener {
+            roster: self.clone(),
+            account: user.account.clone(),
+            channel: channel.into(),
+            key: (hears, self.last_id.fetch_add(1, Relaxed)),
+        })
+    }
+
+    /// Forgets the users that have left and have nothing to pay off.
+    pub(super) fn forget_settled(&self) {
+        let now = Instant::now();
+        self.accounts.lock().retain(|_, account| !account.is_settled(now));
+    }
+
+    /// Ends all subscriptions to these channels.
+    pub(super) fn deny(&self, denied: &HashSet<String>) {
+        let channels = self.channels.lock();
+        for (channel, listeners) in denied
+            .iter()
+            .filter_map(|name| channels.get_key_value(name.as_str()))
+        {
+            end(channel, listeners, Ending::Denied);
+        }
+    }
+
+    /// Passes an event of any gateway on to the sockets that it concerns.
+    pub(super) fn tell(&self, store: &Store, event: &Event<'_>) {
+        let visitor = |who| Visitor {
+            info: Some(client_info(who)),
+        };
+        match *event {
+            Event::Join { channel, who } => self.push(channel, Hears::Joins, None, Letter::Frame, || {
+                Pushed::Join(visitor(who))
+            }),
+            Event::Leave { channel, who } => self.push(channel, Hears::Joins, None, Letter::Frame, || {
+                Pushed::Leave(visitor(who))
+            }),
+            Event::Typing { channel, who, data } => {
+                self.push(channel, Hears::Typing, Some(who), Letter::Frame, || {
+                    Pushed::Pub(Publication {
+                        data: embeddable(data),
+                        info: Some(client_info(who)),
+                        offset: 0,
+                        tags: [("event".to_owned(), "typing".to_owned())].into(),
+                    })
+                })
+            }
+            Event::News { user, news } => {
+                let letter = |frame| Letter::About((*news.channel).into(), frame);
+                self.push(
+                    &format!("{PERSONAL_PREFIX}{user}"),
+                    Hears::News,
+                    None,
+                    letter,
+                    || {
+                        let data = serde_json::to_vec(news).expect("news have only strings and numbers");
+                        Pushed::Pub(Publication {
+                            data,
+                            ..Publication::default()
+                        })
+                    },
+                );
+            }
+            Event::NewsLost => {
+                let channels = self.channels.lock();
+                for (channel, listeners) in channels
+                    .iter()
+                    .filter(|(name, _)| name.starts_with(PERSONAL_PREFIX))
+                {
+                    end(channel, listeners, Ending::Resubscribe);
+                }
+            }
+            Event::Removal => {
+                for (admission, mailbox) in self.sockets.lock().values() {
+                    if store.is_removed(admission) {
+                        mailbox.close(Refusal::REMOVED);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Posts an event, which is encoded at most once for each codec.
+    fn push(
+        &self,
+        channel: &str,
+        hears: Hears,
+        except: Option<&Who>,
+        letter: impl Fn(Bytes) -> Letter,
+        event: impl Fn() -> Pushed,
+    ) {
+        let (channels, mut frames) = (self.channels.lock(), [None, None]);
+        let Some(listeners) = channels.get(channel) else {
+            return;
+        };
+        for (_, (who, mailbox)) in listeners.range((hears, 0)..) {
+            if except.is_none_or(|sender| sender.client != who.client) {
+                let encode = || mailbox.codec.encode(&Reply::push(channel, event()));
+                mailbox.post(letter(
+                    frames[mailbox.codec as usize].get_or_insert_with(encode).clone(),
+                ));
+            }
+        }
+    }
+}
+
+fn end(channel: &Arc<str>, listeners: &Listeners, ending: Ending) {
+    for (_, mailbox) in listeners.values() {
+        mailbox.post(Letter::End(channel.clone(), ending));
+    }
+}
+
+/// Returns JSON from another process. Anything else becomes a string.
+fn embeddable(json: &str) -> Vec<u8> {
+    Payload::stored(json.as_bytes(), "", None).1.data(Codec::Json)
+}
+
+pub(super) fn client_info(who: &Who) -> ClientInfo {
+    ClientInfo {
+        user: who.user.clone(),
+        client: who.client.clone(),
+        conn_info: who.info.as_deref().map(embeddable).unwrap_or_default(),
+    }
+}
+
+impl Seat {
+    /// Closes the socket when its user is removed, also if that has happened since `admission`.
+    pub(super) fn watch(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
+        self.roster
+            .sockets
+            .lock()
+            .insert(self.id, (admission, mailbox.clone()));
+        if store.is_removed(&admission) {
+            mailbox.close(Refusal::REMOVED);
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.roster.sockets.lock().remove(&self.id);
+        self.roster.figures.sockets.fetch_sub(1, Relaxed);
+        if self.account.sockets.fetch_sub(1, Relaxed) == 1 {
+            self.roster.figures.users.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+impl Listener {
+    pub(super) fn hears(&self) -> Hears {
+        self.key.0
+    }
+
+    pub(super) fn start(&self, user: &User, mailbox: &Arc<Mailbox>) {
+        let mut channels = self.roster.channels.lock();
+        channels
+            .entry(self.channel.clone())
+            .or_default()
+            .insert(self.key, (user.who.clone(), mailbox.clone()));
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.account.subscriptions.fetch_sub(1, Relaxed);
+        self.roster.figures.subscriptions.fetch_sub(1, Relaxed);
+        let mut channels = self.roster.channels.lock();
+        if let Some(listeners) = channels.get_mut(&self.channel) {
+            listeners.remove(&self.key);
+            if listeners.is_empty() {
+                channels.remove(&self.channel);
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The two routes of the port. They read no cookie, origin or address, so a page of any site gains nothing without a token.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use axum::{
+    Extension, Json, Router,
+    extract::{ConnectInfo, State},
+    http::StatusCode,
+    response::Response,
+    routing::get,
+};
+use futures_util::FutureExt as _;
+use serde_json::json;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use wiber_net::pending::LOGIN_TIMEOUT;
+
+use super::{
+    mailbox::Mailbox,
+    port::Port,
+    refusal::Refusal,
+    session::Session,
+    socket::{STRANGER_FRAME_BYTES, UserSocket},
+    wire::{Codec, JSON_PROTOCOL, PROTOBUF_PROTOCOL},
+};
+use crate::{
+    app_figures::Cause,
+    connections::Waiting,
+    http::Authenticated,
+    request::ApiError,
+    ws::{Sockets, Upgrade},
+};
+
+pub(super) const SOCKET_PATH: &str = "/connection/websocket";
+
+pub(super) fn router(port: Arc<Port>, sockets: Sockets) -> Router {
+    let unknown = format!("This port serves only {SOCKET_PATH} and /healthz.");
+    Router::new()
+        .route(SOCKET_PATH, get(open))
+        .route("/healthz", get(async || Json(json!({"status": "ok"}))))
+        .fallback((StatusCode::NOT_FOUND, Json(json!({"detail": unknown}))))
+        .with_state((port, sockets))
+}
+
+async fn open(
+    State((port, sockets)): State<(Arc<Port>, Sockets)>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    Extension(upgraded): Extension<Authenticated>,
+    mut upgrade: Upgrade,
+) -> Result<Response, ApiError> {
+    let codec = if upgrade.select_protocol(PROTOBUF_PROTOCOL) {
+        Codec::Protobuf
+    } else {
+        upgrade.select_protocol(JSON_PROTOCOL);
+        Codec::Json
+    };
+    let (stale_at, verified) = (Instant::now() + LOGIN_TIMEOUT, CancellationToken::new());
+    let eviction = port.strangers.add(peer.ip()).await_expiry(verified.clone());
+    let eviction = eviction
+        .map(move |()| {
+            if Instant::now() < stale_at {
+                Refusal::CROWDED
+            } else {
+                Refusal::STALE
+            }
+        })
+        .boxed();
+    let session = Session::new(
+        port.clone(),
+        Mailbox::new(codec, upgrade.connection.clone()),
+        verified,
+    );
+    let serve = |socket| {
+        let mut socket = UserSocket::new(socket, session, eviction);
+        async move { socket.run().await }
+    };
+    let answer = sockets.run(upgrade, Waiting::Socket, STRANGER_FRAME_BYTES, serve);
+    let answer = answer.inspect_err(|_| port.roster.figures.count(Cause::Connections))?;
+    // From here on, `eviction` limits the stranger, whatever its address.
+    upgraded.0.cancel();
+    Ok(answer)
+}

@@ -1,0 +1,185 @@
+//! The state of one socket, and its commands.
+//!
+//! The commands of a socket run one after the other, each in a task of its own. So a client that does not read never holds
+//! up a request to the cluster, which others may share.
+
+mod calls;
+mod connecting;
+mod delivering;
+mod subscribing;
+
+use std::{
+    collections::HashSet,
+    sync::{Arc, OnceLock},
+};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use self::subscribing::Subscription;
+use super::{
+    mailbox::Mailbox,
+    payload::{Payload, publication},
+    port::Port,
+    refusal::Refusal,
+    roster::{Seat, client_info},
+    store::Start,
+    user::User,
+    wire::{
+        command::{History, Request},
+        reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, Returned},
+    },
+};
+
+pub(super) struct Session {
+    pub port: Arc<Port>,
+    pub mailbox: Arc<Mailbox>,
+    login: OnceLock<(User, Seat)>,
+    /// Nothing is delivered while this lock is held. So an answer and the change that it reports take effect together.
+    state: Mutex<State>,
+}
+
+struct State {
+    /// Cancelled by a token with a good signature. The first `connect` takes it.
+    verified: Option<CancellationToken>,
+    expires_ms: i64,
+    subscriptions: Vec<Subscription>,
+}
+
+impl Session {
+    pub(super) fn new(port: Arc<Port>, mailbox: Mailbox, verified: CancellationToken) -> Arc<Self> {
+        let state = State {
+            verified: Some(verified),
+            expires_ms: i64::MAX,
+            subscriptions: Vec::new(),
+        };
+        Arc::new(Self {
+            port,
+            mailbox: mailbox.into(),
+            login: OnceLock::new(),
+            state: state.into(),
+        })
+    }
+
+    /// Returns `None` until `connect` has succeeded.
+    pub(super) fn user(&self) -> Option<&User> {
+        self.login.get().map(|(user, _)| user)
+    }
+
+    /// Runs a command, and leaves its outcome in the mailbox.
+    pub(super) async fn execute(self: Arc<Self>, id: u32, request: Request) {
+        let done = match (self.login.get(), request) {
+            (_, Request::Connect(connect)) => Box::pin(self.connect(id, connect))
+                .await
+                .map_err(Refusal::for_connection),
+            (Some((user, seat)), request) => self.serve(user, seat, id, request).await,
+            (None, _) if self.state.lock().verified.is_some() => Err(Refusal::OUT_OF_TURN),
+            // Some SDKs subscribe before `connect` is answered. Closing would keep them from fetching a new token.
+            (None, _) => Err(Refusal::EXPIRED_TOKEN),
+        };
+        match done {
+            Ok(()) => {}
+            Err(refusal) if refusal.closes() => self.mailbox.close(refusal),
+            Err(refusal) => {
+                self.port.count(&refusal);
+                let failure = Failure {
+                    code: refusal.code.into(),
+                    temporary: refusal.is_temporary(),
+                    message: refusal.text.into_owned(),
+                };
+                self.answer(id, Answer::Error(failure));
+            }
+        }
+    }
+
+    async fn serve(&self, user: &User, seat: &Seat, id: u32, request: Request) -> Result<(), Refusal> {
+        let store = &self.port.store;
+        let answer = match request {
+            Request::Connect(_) => return Err(Refusal::OUT_OF_TURN),
+            Request::Subscribe(subscribe) => return self.subscribe(user, id, &subscribe).await,
+            Request::Unsubscribe(asked) => {
+                self.state.lock().remove(user, &asked.channel);
+                Answer::Unsubscribe(Empty {})
+            }
+            Request::Refresh(refresh) => Answer::Refresh(self.refresh(user, seat, &refresh.token).await?),
+            Request::SubRefresh(refresh) => {
+                Answer::SubRefresh(self.refresh_subscription(user, &refresh).await?)
+            }
+            Request::Publish(publish) if publish.kind != 0 || !publish.key.is_empty() => {
+                return Err(Refusal::not_available(
+                    "Wiber has no maps, and a user sets no key",
+                ));
+            }
+            Request::Publish(publish) => {
+                self.send(
+                    user,
+                    &publish.channel,
+                    None,
+                    &Payload::received(self.mailbox.codec, &publish.data)?,
+                )
+                .await?;
+                Answer::Publish(Empty {})
+            }
+            Request::Presence(asked) => {
+                let present = store.presence(user, &asked.channel).await?;
+                Answer::Presence(Presence {
+                    presence: present
+                        .iter()
+                        .map(|who| (who.client.clone(), client_info(who)))
+                        .collect(),
+                })
+            }
+            Request::PresenceStats(asked) => {
+                let present = store.presence(user, &asked.channel).await?;
+                let users: HashSet<_> = present.iter().map(|who| &who.user).collect();
+                let [num_clients, num_users] =
+                    [present.len(), users.len()].map(|count| count.try_into().unwrap_or(u32::MAX));
+                Answer::PresenceStats(PresenceStats {
+                    num_clients,
+                    num_users,
+                })
+            }
+            Request::History(history) => Answer::History(self.history(user, history).await?),
+            Request::Rpc(call) => Answer::Rpc(Returned {
+                data: self.call(user, &call).await?,
+            }),
+            Request::Ping => Answer::Ping(Empty {}),
+        };
+        self.answer(id, answer);
+        Ok(())
+    }
+
+    async fn history(&self, user: &User, asked: History) -> Result<HistoryPage, Refusal> {
+        let start = match (&asked.since, asked.reverse) {
+            (None, false) => Start::Oldest,
+            (None, true) => Start::Newest,
+            (Some(since), false) => Start::After(since.offset),
+            (Some(since), true) => Start::Before(since.offset),
+        };
+        let (epoch, limit) = (
+            asked.since.unwrap_or_default().epoch,
+            asked.limit.try_into().unwrap_or(u64::MAX),
+        );
+        let mut page = self
+            .port
+            .store
+            .history(user, &asked.channel, start, &epoch, limit)
+            .await?;
+        if asked.reverse {
+            page.records.reverse();
+        }
+        Ok(HistoryPage {
+            publications: page
+                .records
+                .iter()
+                .map(|record| publication(self.mailbox.codec, record))
+                .collect(),
+            epoch: page.epoch,
+            offset: page.high_watermark,
+        })
+    }
+
+    fn answer(&self, id: u32, answer: Answer) {
+        self.mailbox.reply(&Reply::to(id, answer));
+    }
+}

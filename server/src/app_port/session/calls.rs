@@ -1,0 +1,209 @@
+//! Wiber's own calls, which travel in the command `rpc`. Their arguments and results are JSON in both encodings.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use wiber_client::Published;
+use wiber_protocol::conversation::{Conversation, DEFAULT_CONVERSATIONS};
+
+use super::Session;
+use crate::{
+    app_figures::Cause,
+    app_port::{
+        payload::{Payload, publication, safe_json},
+        refusal::Refusal,
+        store::Start,
+        user::User,
+        wire::{
+            Codec,
+            command::{Rpc, raw_json},
+            reply::Publication,
+        },
+    },
+};
+
+const DEFAULT_HISTORY: u64 = 50;
+const MAX_TYPING_BYTES: usize = 1 << 10;
+/// An error can quote the client's input, and is cut at this length.
+const MAX_ERROR_CHARS: usize = 200;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SendCall {
+    channel: String,
+    id: String,
+    #[serde(deserialize_with = "raw_json")]
+    data: Vec<u8>,
+    encoding: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReadCall {
+    channel: String,
+    offset: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ListCall {
+    after: Option<String>,
+    limit: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HistoryCall {
+    channel: String,
+    before: Option<u64>,
+    after: Option<u64>,
+    epoch: Option<String>,
+    limit: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct HistoryResult {
+    publications: Vec<Publication>,
+    offset: u64,
+    epoch: String,
+    more: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TypingCall {
+    channel: String,
+    data: Option<Value>,
+}
+
+impl Session {
+    pub(super) async fn call(&self, user: &User, call: &Rpc) -> Result<Vec<u8>, Refusal> {
+        let store = &self.port.store;
+        let result = match call.method.as_str() {
+            "send" => self.call_send(user, arguments(call)?).await?,
+            "history" => return self.call_history(user, arguments(call)?).await,
+            "read" => {
+                let ReadCall { channel, offset } = arguments(call)?;
+                json!({"read": store.mark_read(user, &channel, offset).await?})
+            }
+            "conversations" => {
+                let ListCall { after, limit } = arguments(call)?;
+                let page = store
+                    .conversations(user, after, limit.unwrap_or(DEFAULT_CONVERSATIONS))
+                    .await?;
+                let rows: Vec<_> = page.conversations.iter().map(row).collect();
+                json!({"conversations": rows, "next_after": page.next_after})
+            }
+            "typing" => {
+                let TypingCall { channel, data } = arguments(call)?;
+                let data = data.unwrap_or(json!({})).to_string();
+                if data.len() > MAX_TYPING_BYTES || safe_json(data.as_bytes()).is_none() {
+                    return Err(Refusal::over_limit(
+                        Cause::Size,
+                        "`data` has at most 1024 bytes and 64 levels",
+                    ));
+                }
+                store.typing(user, &channel, &data).await?;
+                json!({})
+            }
+            _ => {
+                return Err(Refusal::not_available(
+                    "the calls are send, read, conversations, history and typing",
+                ));
+            }
+        };
+        Ok(result.to_string().into())
+    }
+
+    pub(super) async fn send(
+        &self,
+        user: &User,
+        channel: &str,
+        id: Option<&str>,
+        payload: &Payload<'_>,
+    ) -> Result<Published, Refusal> {
+        let published = self.port.store.send(user, channel, id, payload).await?;
+        self.port
+            .roster
+            .figures
+            .messages
+            .fetch_add((!published.duplicate).into(), Relaxed);
+        Ok(published)
+    }
+
+    async fn call_send(&self, user: &User, call: SendCall) -> Result<Value, Refusal> {
+        let bytes;
+        let payload = match (
+            call.encoding.as_deref(),
+            Payload::received(Codec::Json, &call.data)?,
+        ) {
+            (None, payload) => payload,
+            (Some("base64"), Payload::Text(text)) if let Ok(decoded) = BASE64.decode(&*text) => {
+                bytes = decoded;
+                Payload::received(Codec::Protobuf, &bytes)?
+            }
+            _ => {
+                return Err(Refusal::bad_request(
+                    "`encoding` can only be `base64`, with such a string as `data`",
+                ));
+            }
+        };
+        let published = self.send(user, &call.channel, Some(&call.id), &payload).await?;
+        Ok(json!({"offset": published.offset, "duplicate": published.duplicate}))
+    }
+
+    async fn call_history(&self, user: &User, call: HistoryCall) -> Result<Vec<u8>, Refusal> {
+        let start = match (call.before, call.after) {
+            (None, None) => Start::Newest,
+            (Some(offset), None) => Start::Before(offset),
+            (None, Some(offset)) => Start::After(offset),
+            (Some(_), Some(_)) => return Err(Refusal::bad_request("give either `before` or `after`")),
+        };
+        let (epoch, limit) = (
+            call.epoch.unwrap_or_default(),
+            call.limit.unwrap_or(DEFAULT_HISTORY),
+        );
+        let page = self
+            .port
+            .store
+            .history(user, &call.channel, start, &epoch, limit)
+            .await?;
+        let result = HistoryResult {
+            publications: page
+                .records
+                .iter()
+                .map(|record| publication(Codec::Json, record))
+                .collect(),
+            offset: page.high_watermark,
+            epoch: page.epoch,
+            more: page.may_have_more,
+        };
+        Ok(serde_json::to_vec(&result).expect("publications for JSON clients embed only valid JSON"))
+    }
+}
+
+fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
+    let json = match &call.data[..] {
+        b"" | b"null" => b"{}",
+        json => json,
+    };
+    serde_json::from_slice(json)
+        .map_err(|error| Refusal::bad_request(&format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
+}
+
+fn row(conversation: &Conversation) -> Value {
+    let last = conversation.last.as_ref().map(
+        |last| json!({"offset": last.offset, "user": last.sender, "text": last.text, "time": last.at_ms}),
+    );
+    json!({
+        "channel": conversation.topic,
+        "with": conversation.with,
+        "offset": conversation.high_watermark,
+        "read": conversation.read,
+        "read_by_other": conversation.read_by_other,
+        "unread": conversation.unread,
+        "last": last,
+    })
+}

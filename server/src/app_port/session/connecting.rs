@@ -1,0 +1,101 @@
+//! The commands `connect` and `refresh`, which take a connection token.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Session, subscribing::Opener};
+use crate::{
+    app_port::{
+        limits::Rate,
+        refusal::Refusal,
+        roster::Seat,
+        token::Claims,
+        user::User,
+        wire::{
+            command::{Connect, Subscribe},
+            reply::{Answer, Connected, Refreshed},
+        },
+    },
+    cluster::now_ms,
+};
+
+impl Session {
+    pub(super) async fn connect(&self, id: u32, mut asked: Connect) -> Result<(), Refusal> {
+        let verified = self.state.lock().verified.take().ok_or(Refusal::OUT_OF_TURN)?;
+        let claims = Claims::verify(&self.port.keys, &asked.token, None, now_ms())?;
+        let seat = self.port.roster.seat(&claims.sub)?;
+        verified.cancel();
+        let user = User::new(&claims, seat.account.clone(), self.mailbox.connection.clone());
+        let channels: BTreeSet<_> = claims.channels.iter().flatten().cloned().collect();
+        let ttl = self.adopt(&user, &seat, claims).await?;
+        let (mut opened, mut subs) = (Vec::new(), BTreeMap::new());
+        for channel in channels {
+            let Subscribe {
+                recover,
+                offset,
+                epoch,
+                ..
+            } = asked.subs.remove(&channel).unwrap_or_default();
+            let subscribe = Subscribe {
+                channel,
+                recover,
+                epoch,
+                offset,
+                ..Subscribe::default()
+            };
+            match self.open(&user, &subscribe, Opener::Claim).await {
+                Ok((subscription, subscribed)) => {
+                    opened.push(subscription);
+                    subs.insert(subscribe.channel, subscribed);
+                }
+                Err(refusal) if refusal.is_temporary() => return Err(refusal),
+                // The answer leaves this channel out.
+                Err(refusal) => self.port.count(&refusal),
+            }
+        }
+        let mut state = self.state.lock();
+        let (user, _) = self.login.get_or_init(|| (user, seat));
+        let connected = Connected {
+            client: user.who.client.clone(),
+            version: wiber_protocol::VERSION.to_owned(),
+            expires: true,
+            ttl,
+            subs,
+            ping: self.port.ping_s,
+            pong: true,
+        };
+        self.answer(id, Answer::Connect(connected));
+        for subscription in opened {
+            self.start(&mut state, user, subscription);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn refresh(&self, user: &User, seat: &Seat, token: &str) -> Result<Refreshed, Refusal> {
+        let claims = match Claims::verify(&self.port.keys, token, None, now_ms()) {
+            // After an error in the answer, an SDK would not connect again.
+            Err(refusal) if refusal == Refusal::EXPIRED_TOKEN => return Err(Refusal::EXPIRED),
+            claims => claims?,
+        };
+        if claims.sub != user.name() {
+            return Err(Refusal::invalid_token("`sub` names another user"));
+        }
+        let ttl = self.adopt(user, seat, claims).await?;
+        Ok(Refreshed {
+            client: user.who.client.clone(),
+            expires: true,
+            ttl,
+        })
+    }
+
+    /// Gives the socket the rights and the lifetime of a token. Returns the seconds until the next refresh.
+    async fn adopt(&self, user: &User, seat: &Seat, claims: Claims) -> Result<u32, Refusal> {
+        user.take(Rate::Reads)?;
+        let admission = self.port.store.admit(user, claims.issued_s()).await?;
+        seat.watch(&self.port.store, admission, &self.mailbox);
+        let (mut state, ttl) = (self.state.lock(), claims.ttl_s(now_ms()));
+        state.expires_ms = claims.exp.0;
+        user.adopt(claims);
+        self.review(&mut state, user);
+        Ok(ttl)
+    }
+}

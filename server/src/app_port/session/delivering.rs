@@ -1,0 +1,111 @@
+//! Gathers the frames that are ready for a socket: first the mailbox, then the records of each subscription in turn.
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    Session,
+    subscribing::{Opener, Source, Subscription},
+};
+use crate::app_port::{
+    cursor::{Cursor, Stop},
+    mailbox::Letter,
+    refusal::{Ending, Refusal},
+    rights::Right,
+    user::User,
+    wire::reply::{Pushed, Reply, Repositioned},
+};
+
+/// Records that are ready are written together, up to this size.
+const BATCH_BYTES: usize = 32 << 10;
+
+impl Session {
+    /// Returns at least one frame, or why the socket must close.
+    pub(crate) fn poll_frames(
+        self: &Arc<Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Vec<Bytes>, Refusal>> {
+        let (mut state, mut frames) = (self.state.lock(), Vec::new());
+        for letter in self.mailbox.take(context.waker())? {
+            match (letter, self.user()) {
+                (Letter::Frame(frame), _) => frames.push(frame),
+                (Letter::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
+                    frames.push(frame);
+                }
+                (Letter::End(channel, ending), Some(user)) => self.end(&mut state, user, &channel, ending),
+                (Letter::About(..) | Letter::End(..), _) => {}
+            }
+        }
+        let (mut place, mut bytes) = (0, 0);
+        while let (Some(user), Some(subscription)) = (self.user(), state.subscriptions.get_mut(place)) {
+            match self.poll_subscription(context, user, subscription) {
+                Poll::Pending => place += 1,
+                Poll::Ready(Ok(frame)) => {
+                    bytes += frame.len();
+                    frames.push(frame);
+                }
+                Poll::Ready(Err(Stop::FirstRecord)) if subscription.opener == Opener::Claim => {
+                    subscription.source = self.reopen(subscription.listener.channel.clone());
+                }
+                Poll::Ready(Err(_)) => {
+                    let channel = subscription.listener.channel.clone();
+                    self.end(&mut state, user, &channel, Ending::Resubscribe);
+                }
+            }
+            if bytes >= BATCH_BYTES {
+                // The next batch begins with the next subscription, so a long recovery starves no other one.
+                state.subscriptions.rotate_left(place + 1);
+                break;
+            }
+        }
+        if frames.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(frames))
+        }
+    }
+
+    fn poll_subscription(
+        &self,
+        context: &mut Context<'_>,
+        user: &User,
+        subscription: &mut Subscription,
+    ) -> Poll<Result<Bytes, Stop>> {
+        let codec = self.mailbox.codec;
+        match &mut subscription.source {
+            Source::Personal | Source::Lapsed => Poll::Pending,
+            Source::Topic(cursor) => cursor.poll_frame(context, codec, &user.account),
+            Source::Reopening(task) => Poll::Ready(match ready!(task.poll_unpin(context)) {
+                Ok(Ok(Some(following))) if following.is_recovered => {
+                    let position = Repositioned {
+                        recoverable: true,
+                        positioned: true,
+                        epoch: following.epoch.to_string(),
+                        offset: 0,
+                    };
+                    subscription.source = Source::Topic(Cursor::new(following));
+                    Ok(codec.encode(&Reply::push(
+                        &subscription.listener.channel,
+                        Pushed::Subscribe(position),
+                    )))
+                }
+                // The client connects again, and gets the reason then.
+                _ => Err(Stop::Loss),
+            }),
+        }
+    }
+
+    fn reopen(self: &Arc<Self>, channel: Arc<str>) -> Source {
+        let session = self.clone();
+        Source::Reopening(AbortOnDropHandle::new(tokio::spawn(async move {
+            let user = session.user().ok_or(Refusal::DENIED)?;
+            session.port.store.follow(user, &channel, Some((0, ""))).await
+        })))
+    }
+}

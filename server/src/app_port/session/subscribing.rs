@@ -1,0 +1,272 @@
+//! Starts and ends the subscriptions of a socket.
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Session, State};
+use crate::{
+    app_port::{
+        cursor::Cursor,
+        refusal::{Ending, Refusal},
+        rights::Right,
+        roster::{Hears, Listener},
+        store::Following,
+        token::Claims,
+        user::User,
+        wire::{
+            command::{SubRefresh, Subscribe},
+            reply::{Answer, Pushed, Reply, SubRefreshed, Subscribed, Unsubscribed},
+        },
+    },
+    cluster::now_ms,
+    people::Present,
+};
+
+/// With this bit of `flag`, a client wants an error instead of a subscription that has not recovered.
+const REJECT_UNRECOVERED: i64 = 2;
+/// How long a [lapsed](Source::Lapsed) subscription waits for its client.
+const LAPSE_MS: i64 = 10_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Opener {
+    Client,
+    /// The claim `channels`. An SDK cannot open such a subscription again, except by connecting.
+    Claim,
+}
+
+pub(super) enum Source {
+    /// The user's own channel, whose news come through the mailbox.
+    Personal,
+    Topic(Box<Cursor>),
+    /// The gateway asks for the epoch of a claimed topic that has got its first record.
+    Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
+    /// The client was told to subscribe again. Meanwhile it stays present and keeps its token's rights.
+    Lapsed,
+}
+
+pub(super) struct Subscription {
+    pub listener: Listener,
+    pub opener: Opener,
+    pub source: Source,
+    present: Option<Present>,
+    expires_ms: i64,
+}
+
+impl Subscription {
+    fn is_lapsed(&self) -> bool {
+        matches!(self.source, Source::Lapsed)
+    }
+}
+
+impl State {
+    fn find(&mut self, channel: &str) -> Option<&mut Subscription> {
+        self.subscriptions
+            .iter_mut()
+            .find(|found| *found.listener.channel == *channel)
+    }
+
+    /// Removes a subscription together with the rights of its token.
+    pub(super) fn remove(&mut self, user: &User, channel: &str) -> Option<Subscription> {
+        user.rights.write().by_token.remove(channel);
+        let place = self
+            .subscriptions
+            .iter()
+            .position(|found| *found.listener.channel == *channel)?;
+        Some(self.subscriptions.swap_remove(place))
+    }
+}
+
+impl Session {
+    pub(super) async fn subscribe(&self, user: &User, id: u32, asked: &Subscribe) -> Result<(), Refusal> {
+        if asked.kind != 0 || asked.filter.is_some() {
+            return Err(Refusal::not_available("Wiber has no maps, polls or filters"));
+        }
+        let present = {
+            let mut state = self.state.lock();
+            if state
+                .find(&asked.channel)
+                .is_some_and(|earlier| !earlier.is_lapsed())
+            {
+                return Err(Refusal::ALREADY_SUBSCRIBED);
+            }
+            state
+                .remove(user, &asked.channel)
+                .and_then(|lapsed| lapsed.present)
+        };
+        let mut token = None;
+        if !asked.token.is_empty() {
+            let claims = token.insert(self.verify_for(user, &asked.channel, &asked.token).await?);
+            user.rights
+                .write()
+                .by_token
+                .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
+        }
+        let opened = self.open(user, asked, Opener::Client).await;
+        let mut state = self.state.lock();
+        let (mut subscription, mut subscribed) =
+            opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
+        subscription.present = present.filter(|_| user.may(Right::Presence, &asked.channel));
+        if let Some(claims) = token {
+            subscription.expires_ms = claims.exp.0;
+            (subscribed.expires, subscribed.ttl) = (true, claims.ttl_s(now_ms()));
+        }
+        self.answer(id, Answer::Subscribe(subscribed));
+        self.start(&mut state, user, subscription);
+        Ok(())
+    }
+
+    /// Prepares a subscription, and the answer that must reach the client first.
+    pub(super) async fn open(
+        &self,
+        user: &User,
+        asked: &Subscribe,
+        opener: Opener,
+    ) -> Result<(Subscription, Subscribed), Refusal> {
+        let hears = match opener {
+            // In such a channel, the JavaScript SDK takes a Protobuf publication without an offset for offset 0.
+            Opener::Claim => Hears::News,
+            Opener::Client if !asked.join_leave => Hears::Typing,
+            Opener::Client if user.may(Right::Presence, &asked.channel) => Hears::Joins,
+            Opener::Client => return Err(Refusal::DENIED),
+        };
+        let listener = self.port.roster.listener(user, &asked.channel, hears)?;
+        let saved = asked.recover.then_some((asked.offset, asked.epoch.as_str()));
+        let mut subscribed = Subscribed {
+            was_recovering: asked.recover,
+            ..Subscribed::default()
+        };
+        let mut source = Source::Personal;
+        if let Some(following) = self.port.store.follow(user, &asked.channel, saved).await? {
+            if asked.recover && !following.is_recovered && asked.flag & REJECT_UNRECOVERED != 0 {
+                return Err(Refusal::UNRECOVERABLE);
+            }
+            subscribed = Subscribed {
+                recoverable: true,
+                positioned: true,
+                recovered: following.is_recovered,
+                epoch: following.epoch.to_string(),
+                // The SDK saves this offset at once. With the topic's end here, a cut would lose what lies between.
+                offset: following.offset,
+                data: format!(r#"{{"end":{}}}"#, following.end).into(),
+                ..subscribed
+            };
+            source = Source::Topic(Cursor::new(following));
+        }
+        Ok((
+            Subscription {
+                listener,
+                opener,
+                source,
+                present: None,
+                expires_ms: i64::MAX,
+            },
+            subscribed,
+        ))
+    }
+
+    pub(super) fn start(&self, state: &mut State, user: &User, mut subscription: Subscription) {
+        subscription.listener.start(user, &self.mailbox);
+        if subscription.present.is_none() {
+            subscription.present = self.port.store.join(user, &subscription.listener.channel);
+        }
+        state.subscriptions.push(subscription);
+    }
+
+    pub(super) async fn refresh_subscription(
+        &self,
+        user: &User,
+        asked: &SubRefresh,
+    ) -> Result<SubRefreshed, Refusal> {
+        let claims = self.verify_for(user, &asked.channel, &asked.token).await?;
+        let mut state = self.state.lock();
+        let subscription = state.find(&asked.channel).ok_or(Refusal::DENIED)?;
+        subscription.expires_ms = claims.exp.0;
+        user.rights
+            .write()
+            .by_token
+            .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
+        self.review(&mut state, user);
+        Ok(SubRefreshed {
+            expires: true,
+            ttl: claims.ttl_s(now_ms()),
+        })
+    }
+
+    async fn verify_for(&self, user: &User, channel: &str, token: &str) -> Result<Claims, Refusal> {
+        let verifying = async {
+            let claims = Claims::verify(&self.port.keys, token, Some(channel), now_ms())?;
+            if claims.sub != user.name() {
+                return Err(Refusal::invalid_token("`sub` names another user"));
+            }
+            self.port.store.admit(user, claims.issued_s()).await?;
+            Ok(claims)
+        };
+        verifying.await.map_err(Refusal::for_subscription)
+    }
+
+    /// Ends the subscriptions that the user's new rights do not cover.
+    pub(super) fn review(&self, state: &mut State, user: &User) {
+        let mut denied = Vec::new();
+        for Subscription {
+            listener, present, ..
+        } in &mut state.subscriptions
+        {
+            let may = |right| user.may(right, &listener.channel);
+            if !may(Right::Subscribe) || listener.hears() == Hears::Joins && !may(Right::Presence) {
+                denied.push(listener.channel.clone());
+            } else if present.is_some() != may(Right::Presence) {
+                *present = self.port.store.join(user, &listener.channel);
+            }
+        }
+        for channel in denied {
+            self.end(state, user, &channel, Ending::Denied);
+        }
+    }
+
+    /// Ends what has expired. Returns in how many milliseconds the next token expires.
+    pub(crate) fn expire(&self) -> Result<u64, Refusal> {
+        let (mut state, now_ms) = (self.state.lock(), now_ms());
+        if state.expires_ms <= now_ms {
+            return Err(Refusal::EXPIRED);
+        }
+        while let Some(user) = self.user()
+            && let Some(expired) = state
+                .subscriptions
+                .iter()
+                .find(|found| found.expires_ms <= now_ms)
+        {
+            let channel = expired.listener.channel.clone();
+            self.end(&mut state, user, &channel, Ending::Expired);
+        }
+        let next_ms = state
+            .subscriptions
+            .iter()
+            .map(|found| found.expires_ms)
+            .fold(state.expires_ms, i64::min);
+        Ok(next_ms.abs_diff(now_ms))
+    }
+
+    /// Ends a subscription, and tells the client.
+    pub(super) fn end(&self, state: &mut State, user: &User, channel: &str, ending: Ending) {
+        let Some(subscription) = state.find(channel) else {
+            return;
+        };
+        if subscription.opener == Opener::Claim && ending != Ending::Denied {
+            self.mailbox.close(Refusal::RECONNECT);
+        } else if !subscription.is_lapsed() {
+            let (code, reason) = ending.code_and_reason();
+            self.mailbox.reply(&Reply::push(
+                channel,
+                Pushed::Unsubscribe(Unsubscribed {
+                    code,
+                    reason: reason.to_owned(),
+                }),
+            ));
+        }
+        if ending == Ending::Resubscribe {
+            subscription.source = Source::Lapsed;
+            subscription.expires_ms = subscription.expires_ms.min(now_ms() + LAPSE_MS);
+        } else {
+            state.remove(user, channel);
+        }
+    }
+}

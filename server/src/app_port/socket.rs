@@ -1,0 +1,198 @@
+//! Runs one user's WebSocket: takes commands one at a time, writes frames, pings, and closes.
+//!
+//! Nothing is read while a command runs, and nothing is produced while a write waits. So a socket holds one frame and one batch.
+
+use std::{
+    future::{pending, poll_fn},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    limits::Pace,
+    refusal::Refusal,
+    session::Session,
+    wire::{Codec, command::Request, reply::Reply},
+};
+use crate::ws::{Received, Socket, Violation, on_grid};
+
+/// The size of a frame before `connect` has succeeded.
+pub(super) const STRANGER_FRAME_BYTES: usize = 64 << 10;
+/// A stranger has no account, so each of its frames and commands beyond the first few waits this long.
+const STRANGER_PAUSE: Duration = Duration::from_millis(100);
+const STRANGER_INPUTS: u8 = 16;
+
+/// Why a socket ends. `None` if its connection is lost.
+type End = Option<Refusal>;
+
+pub(super) struct UserSocket {
+    socket: Socket,
+    session: Arc<Session>,
+    /// Completes when a socket without a valid token must go.
+    eviction: Option<BoxFuture<'static, Refusal>>,
+    free_inputs: u8,
+    /// The rest of the newest frame.
+    commands: Bytes,
+    /// A command, or the pause of a user who sends too fast.
+    running: Option<AbortOnDropHandle<()>>,
+    ping_at: Instant,
+    /// When the gateway sent the ping since which it has heard nothing.
+    unanswered_since: Option<Instant>,
+}
+
+impl UserSocket {
+    pub(super) fn new(socket: Socket, session: Arc<Session>, eviction: BoxFuture<'static, Refusal>) -> Self {
+        Self {
+            socket,
+            ping_at: next_ping(&session),
+            session,
+            eviction: Some(eviction),
+            free_inputs: STRANGER_INPUTS,
+            commands: Bytes::new(),
+            running: None,
+            unanswered_since: None,
+        }
+    }
+
+    pub(super) async fn run(&mut self) {
+        let Err(end) = self.exchange().await;
+        self.running = None;
+        if let Some(reason) = end {
+            self.session.port.count(&reason);
+            Box::pin(self.socket.close(reason.code, &reason.text)).await;
+        }
+    }
+
+    async fn exchange(&mut self) -> Result<std::convert::Infallible, End> {
+        let session = self.session.clone();
+        let (mut closing, mut timer) = (
+            pin!(session.port.closing.cancelled()),
+            pin!(sleep_until(self.ping_at)),
+        );
+        loop {
+            let is_idle = self.running.is_none();
+            tokio::select! {
+                biased;
+                () = &mut closing => return Err(Some(Refusal::SHUTDOWN)),
+                reason = or_never(self.eviction.as_mut()) => return Err(Some(reason)),
+                () = &mut timer => timer.as_mut().reset(self.keep_time()?),
+                done = or_never(self.running.as_mut()) => {
+                    // The panic of a command is logged, and ends only its socket.
+                    done.map_err(|_| Refusal::UNAVAILABLE.for_connection())?;
+                    self.running = None;
+                    if session.user().is_some() && self.eviction.take().is_some() {
+                        self.socket.set_max_bytes(session.port.roster.limits.frame_bytes());
+                    }
+                    timer.as_mut().reset(self.keep_time()?);
+                    if let Poll::Ready(frames) = poll_fn(|context| Poll::Ready(session.poll_frames(context))).await {
+                        self.queue(frames?);
+                    }
+                }
+                () = async {}, if is_idle && !self.commands.is_empty() => self.take_command()?,
+                received = self.socket.receive(), if is_idle => self.take_frame(received.ok_or(None)?)?,
+                frames = poll_fn(|context| session.poll_frames(context)) => self.queue(frames?),
+            }
+            if self.socket.queued_bytes() > 0 {
+                self.socket.flush().await.ok_or(None)?;
+            }
+        }
+    }
+
+    fn take_frame(&mut self, received: Result<Received, Violation>) -> Result<(), Refusal> {
+        self.unanswered_since = None;
+        match received {
+            Ok(Received::Text(text)) => self.commands = text.into(),
+            Ok(Received::Binary(bytes)) => self.commands = bytes.into(),
+            Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
+            Ok(Received::Close(code)) => return Err(Refusal::ordinary(code.into(), "")),
+            Ok(Received::Other) => {}
+            Err(Violation::TooLarge) => return Err(Refusal::LARGE_FRAME),
+            Err(Violation::NotUtf8 | Violation::Malformed) => return Err(Refusal::BAD_FRAME),
+        }
+        self.start(self.commands.len(), None);
+        Ok(())
+    }
+
+    fn take_command(&mut self) -> Result<(), Refusal> {
+        self.session.mailbox.check_open()?;
+        let command = self.session.mailbox.codec.take(&mut self.commands)?;
+        if self.commands.is_empty() {
+            // An empty rest would still hold the memory of its frame.
+            self.commands = Bytes::new();
+        }
+        match (command.id, command.into_request()) {
+            (0, None) => self.start(0, None),
+            (id @ 1.., Some(request)) => self.start(0, Some((id, request))),
+            _ => return Err(Refusal::BAD_FRAME),
+        }
+        Ok(())
+    }
+
+    /// Counts input of this size, and runs its command when the user's pace allows it.
+    fn start(&mut self, bytes: usize, command: Option<(u32, Request)>) {
+        let now = Instant::now();
+        self.free_inputs = self.free_inputs.saturating_sub(1);
+        let pause = match self.session.user() {
+            Some(user) => user.account.spend(Pace::Input, bytes, now),
+            None => (self.free_inputs == 0).then(|| now + STRANGER_PAUSE),
+        };
+        if pause.is_some() || command.is_some() {
+            let session = self.session.clone();
+            self.running = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                if let Some(until) = pause {
+                    sleep_until(until).await;
+                }
+                if let Some((id, request)) = command {
+                    session.execute(id, request).await;
+                }
+            })));
+        }
+    }
+
+    /// Ends what has expired, and sends a ping if one is due. Returns the time of the next call.
+    fn keep_time(&mut self) -> Result<Instant, Refusal> {
+        let (now, valid_ms) = (Instant::now(), self.session.expire()?);
+        if now >= self.ping_at {
+            // The answer is late if the ping waits behind records, or the answer behind commands.
+            let is_excused = self.running.is_some()
+                || !self.commands.is_empty()
+                || self.session.mailbox.connection.resumed_at() > self.unanswered_since;
+            if self.unanswered_since.is_some() && !is_excused {
+                return Err(Refusal::NO_PONG);
+            }
+            self.ping_at = next_ping(&self.session);
+            if self.eviction.is_none() {
+                self.unanswered_since = Some(now);
+                self.queue([self.session.mailbox.codec.encode(&Reply::default())]);
+            }
+        }
+        Ok(now + Duration::from_millis(valid_ms).min(self.ping_at - now))
+    }
+
+    fn queue(&mut self, frames: impl IntoIterator<Item = Bytes>) {
+        for frame in frames {
+            match self.session.mailbox.codec {
+                Codec::Json => self.socket.queue_text(&frame),
+                Codec::Protobuf => self.socket.queue_binary(&frame),
+            }
+        }
+    }
+}
+
+fn next_ping(session: &Session) -> Instant {
+    on_grid(Instant::now() + Duration::from_secs(session.port.ping_s.into()))
+}
+
+async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,173 @@
+//! The port's only way to the cluster. **Each method takes the user**, and begins with that user's limits and rights.
+
+mod headroom;
+mod queue_check;
+mod reading;
+mod writing;
+
+use std::{collections::HashSet, fmt::Display, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_client::{Client, ReadError};
+use wiber_net::accept::LogInterval;
+use wiber_protocol::jobs::QUEUE_GROUP;
+
+pub(super) use self::reading::{Following, Start, size_of_body};
+use self::{headroom::Headroom, queue_check::QueueCheck};
+use super::{
+    limits::Rate,
+    refusal::Refusal,
+    rights::{PERSONAL_PREFIX, Right},
+    user::User,
+};
+use crate::{
+    cluster::Cluster,
+    messages::Messages,
+    people::{Admission, NotAdmitted, People, Present, Who},
+};
+
+/// Beyond this many topics in one period, the cluster is asked at each use.
+const MAX_KNOWN_TOPICS: usize = 20_000;
+
+pub(super) struct Store {
+    messages: Messages,
+    client: Client,
+    people: People,
+    headroom: Mutex<Headroom>,
+    cluster: Cluster,
+    queue_check: QueueCheck,
+    /// Topics that exist and are no queue. [`Self::review_queues`] forgets them.
+    plain_topics: Mutex<HashSet<String>>,
+    queues: Mutex<Arc<HashSet<String>>>,
+    logged: Mutex<LogInterval>,
+}
+
+impl Store {
+    pub(super) fn new(messages: Messages, client: Client, people: People, cluster: Cluster) -> Self {
+        Self {
+            queue_check: QueueCheck::start(client.clone()),
+            messages,
+            client,
+            people,
+            cluster,
+            headroom: Mutex::default(),
+            plain_topics: Mutex::default(),
+            queues: Mutex::default(),
+            logged: Mutex::default(),
+        }
+    }
+
+    /// Checks that no operator has removed the user since a token was issued.
+    pub(super) async fn admit(&self, user: &User, issued_s: Option<i64>) -> Result<Admission, Refusal> {
+        self.people
+            .admit(user.name(), issued_s)
+            .await
+            .map_err(|why| match why {
+                NotAdmitted::Removed => Refusal::REMOVED,
+                NotAdmitted::Unavailable => Refusal::UNAVAILABLE,
+            })
+    }
+
+    pub(super) fn is_removed(&self, admission: &Admission) -> bool {
+        self.people.is_removed(admission)
+    }
+
+    /// Shows a subscriber as present, if that user may see the others, too.
+    pub(super) fn join(&self, user: &User, channel: &str) -> Option<Present> {
+        user.may(Right::Presence, channel)
+            .then(|| self.people.join(channel, &user.who))
+    }
+
+    pub(super) async fn presence(&self, user: &User, channel: &str) -> Result<Vec<Arc<Who>>, Refusal> {
+        self.authorize(user, Rate::Reads, Right::Presence, channel)
+            .await?;
+        let present = self.people.presence(channel);
+        reading::pace(
+            user,
+            present
+                .iter()
+                .map(|who| who.info.as_ref().map_or(0, String::len))
+                .collect(),
+        )
+        .await;
+        Ok(present)
+    }
+
+    pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {
+        self.authorize(user, Rate::Typing, Right::Publish, channel)
+            .await?;
+        self.people.typing(channel, &user.who, json);
+        Ok(())
+    }
+
+    /// Returns the cluster's queues, because a topic can become one while users follow it.
+    pub(super) async fn review_queues(&self, has_users: bool) -> Arc<HashSet<String>> {
+        *self.plain_topics.lock() = HashSet::new();
+        if has_users && let Ok(queues) = self.list_queues().await {
+            let queues = Arc::new(queues);
+            self.queues.lock().clone_from(&queues);
+            return queues;
+        }
+        Arc::default()
+    }
+
+    async fn authorize(&self, user: &User, rate: Rate, right: Right, channel: &str) -> Result<(), Refusal> {
+        user.take(rate)?;
+        let is_allowed = user.may(right, channel)
+            && (channel.starts_with(PERSONAL_PREFIX)
+                || self.is_plain(channel)
+                || !self
+                    .queue_check
+                    .is_queue(channel)
+                    .await
+                    .map_err(|error| self.unread(&error))?);
+        is_allowed.then_some(()).ok_or(Refusal::DENIED)
+    }
+
+    async fn list_queues(&self) -> Result<HashSet<String>, Refusal> {
+        let groups = Box::pin(self.client.groups(None))
+            .await
+            .map_err(|error| self.unread(&error))?;
+        Ok(groups
+            .into_iter()
+            .filter(|line| line.group == QUEUE_GROUP)
+            .map(|line| line.topic)
+            .collect())
+    }
+
+    fn is_plain(&self, topic: &str) -> bool {
+        self.plain_topics.lock().contains(topic)
+    }
+
+    /// Call this only after the cluster has said so. A use of the entry must not renew it.
+    fn note_plain(&self, topic: &str) {
+        let mut topics = self.plain_topics.lock();
+        if topics.len() < MAX_KNOWN_TOPICS {
+            topics.insert(topic.to_owned());
+        }
+    }
+
+    fn unread(&self, error: &ReadError) -> Refusal {
+        match error {
+            ReadError::Rejected(_) => self.rejected(error),
+            ReadError::OffsetOutOfRange { .. } => Refusal::UNRECOVERABLE,
+            ReadError::Unavailable(_) => self.logged(error, Refusal::UNAVAILABLE),
+        }
+    }
+
+    fn rejected(&self, error: &dyn Display) -> Refusal {
+        self.logged(
+            error,
+            Refusal::not_available("the cluster refuses this; the gateway's log says why"),
+        )
+    }
+
+    /// Tells the operator what a user must not learn, such as the addresses of nodes.
+    fn logged(&self, error: &dyn Display, refusal: Refusal) -> Refusal {
+        if self.logged.lock().has_passed(Instant::now()) {
+            tracing::warn!("a request on the port for applications' users failed: {error}");
+        }
+        refusal
+    }
+}

@@ -1,0 +1,117 @@
+//! Keeps a part of the cluster's topics and disks for the backend: all users together are refused first.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::status::{DiskStatus, LimitUse, NodeStatus};
+
+use crate::app_port::refusal::Refusal;
+
+/// Users leave one in this many topics, and the same part of a disk.
+const KEPT_PART: u64 = 5;
+/// Of a large disk, they leave only this much.
+const MAX_KEPT_BYTES: u64 = 2 << 30;
+/// A node's status shows a change within this time.
+const STATUS_DELAY: Duration = Duration::from_secs(3);
+
+/// What users may still take, according to the statuses.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    topics: u64,
+    bytes: u64,
+}
+
+impl Room {
+    pub(super) fn of(status: &NodeStatus) -> Self {
+        let dead_bytes = status.cleaning.map_or(0, |cleaning| cleaning.dead_bytes);
+        Self::new(
+            status.limits.map(|limits| limits.topics),
+            status.storage.disk.as_ref(),
+            dead_bytes,
+        )
+    }
+
+    fn new(topics: Option<LimitUse>, disk: Option<&DiskStatus>, dead_bytes: u64) -> Self {
+        Self {
+            topics: topics.map_or(u64::MAX, |LimitUse { used, max }| {
+                (max - max.div_ceil(KEPT_PART)).saturating_sub(used)
+            }),
+            bytes: disk.map_or(u64::MAX, |disk| {
+                (disk.free_bytes + dead_bytes)
+                    .saturating_sub((disk.size_bytes / KEPT_PART).min(MAX_KEPT_BYTES))
+            }),
+        }
+    }
+
+    pub(super) fn least(self, other: Self) -> Self {
+        Self {
+            topics: self.topics.min(other.topics),
+            bytes: self.bytes.min(other.bytes),
+        }
+    }
+}
+
+/// What was left after this gateway's recent writes, which the statuses may not show yet. Holds until the given time.
+#[derive(Default)]
+struct Estimate(Option<(u64, Instant)>);
+
+impl Estimate {
+    fn take(&mut self, reported: u64, amount: u64, now: Instant) -> Option<()> {
+        let (left, until) = self
+            .0
+            .filter(|(_, until)| now < *until)
+            .unwrap_or((reported, now + STATUS_DELAY));
+        self.0 = Some((left.min(reported).checked_sub(amount)?, until));
+        Some(())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Headroom {
+    topics: Estimate,
+    bytes: Estimate,
+}
+
+impl Headroom {
+    /// Counts a message, or refuses it.
+    pub(super) fn take(
+        &mut self,
+        room: Room,
+        bytes: usize,
+        is_new_topic: bool,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        self.bytes
+            .take(room.bytes, bytes.max(1) as u64, now)
+            .ok_or(Refusal::NO_DISK)?;
+        if is_new_topic {
+            self.topics.take(room.topics, 1, now).ok_or(Refusal::NO_TOPICS)?;
+            // A moment's topics could be all that is kept, so only a status after the last one ends this estimate.
+            self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_leave_a_fifth_even_if_they_are_faster_than_the_status() {
+        let disk = DiskStatus {
+            size_bytes: 1_000,
+            free_bytes: 250,
+            full_in_s: None,
+        };
+        let room = Room::new(Some(LimitUse { used: 6, max: 10 }), Some(&disk), 50);
+        let (mut headroom, now) = (Headroom::default(), Instant::now());
+        let results = [(1, true), (1, true), (1, true), (97, false), (1, false)]
+            .map(|(bytes, is_new)| headroom.take(room, bytes, is_new, now).err());
+        assert_eq!(
+            results,
+            [None, None, Some(Refusal::NO_TOPICS), None, Some(Refusal::NO_DISK)]
+        );
+        assert_eq!(headroom.take(room, 100, true, now + STATUS_DELAY), Ok(()));
+    }
+}

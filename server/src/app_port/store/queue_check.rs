@@ -1,0 +1,41 @@
+//! Asks a current node whether a topic is a queue. The next questions gather while earlier ones are answered, so a crowd of
+//! users costs few strong reads.
+
+use tokio::sync::{mpsc, oneshot};
+use wiber_client::{Client, ReadError};
+
+/// This many topics are asked together, and as many are queued. Further users wait.
+const MAX_TOGETHER: usize = 512;
+
+type Question = (String, oneshot::Sender<Result<bool, ReadError>>);
+
+/// Dropping this ends its task.
+pub(super) struct QueueCheck(mpsc::Sender<Question>);
+
+impl QueueCheck {
+    pub(super) fn start(client: Client) -> Self {
+        let (questions, mut waiting) = mpsc::channel::<Question>(MAX_TOGETHER);
+        tokio::spawn(async move {
+            let mut asked = Vec::new();
+            while waiting.recv_many(&mut asked, MAX_TOGETHER).await > 0 {
+                let (topics, callers): (Vec<_>, Vec<_>) = asked.drain(..).unzip();
+                let answers = client.are_queues(&topics).await;
+                for (place, caller) in callers.into_iter().enumerate() {
+                    // The caller's socket may have closed.
+                    drop(caller.send(answers.as_ref().map(|all| all[place]).map_err(Clone::clone)));
+                }
+            }
+        });
+        Self(questions)
+    }
+
+    pub(super) async fn is_queue(&self, topic: &str) -> Result<bool, ReadError> {
+        let ended = || ReadError::Unavailable("the gateway is shutting down".to_owned());
+        let (caller, answer) = oneshot::channel();
+        self.0
+            .send((topic.to_owned(), caller))
+            .await
+            .map_err(|_| ended())?;
+        answer.await.map_err(|_| ended())?
+    }
+}

@@ -1,0 +1,239 @@
+//! Follows topics, and reads history and lists, for a user.
+
+use tokio::time::{Instant, sleep_until};
+use wiber_client::{
+    Consistency, ConversationPage, ConversationQuery, Read, ReadError, ReadFrom, ReadPage, RecordLine,
+    Subscribe, SubscribeStart, tails::EndError,
+};
+use wiber_protocol::conversation::{Conversation, MAX_CONVERSATIONS};
+
+use super::Store;
+use crate::{
+    app_port::{
+        limits::{Pace, Rate},
+        position::{Epoch, Extent},
+        refusal::Refusal,
+        rights::{PERSONAL_PREFIX, Right},
+        user::User,
+    },
+    feeds::Reader,
+};
+
+/// A page of history ends at either bound. Python's SDK takes no frame above 1 MiB.
+const PAGE_RECORDS: u64 = 300;
+const PAGE_BYTES: usize = 256 << 10;
+
+/// A topic's records after `offset`.
+pub(crate) struct Following {
+    pub reader: Reader,
+    pub epoch: Epoch,
+    pub offset: u64,
+    /// The reader has caught up when it has delivered this offset.
+    pub end: u64,
+    pub is_recovered: bool,
+}
+
+/// Where a page of history lies.
+#[derive(Clone, Copy)]
+pub(crate) enum Start {
+    Oldest,
+    Newest,
+    After(u64),
+    Before(u64),
+}
+
+pub(crate) struct HistoryPage {
+    /// Oldest first.
+    pub records: Vec<RecordLine>,
+    pub epoch: String,
+    pub high_watermark: u64,
+    /// `false` if the next page in the same direction would be empty.
+    pub may_have_more: bool,
+}
+
+impl Store {
+    /// Follows a channel from a client's `saved` offset and epoch, or else from its end. `None` for the user's own channel.
+    pub(crate) async fn follow(
+        &self,
+        user: &User,
+        channel: &str,
+        saved: Option<(u64, &str)>,
+    ) -> Result<Option<Following>, Refusal> {
+        self.authorize(user, Rate::Reads, Right::Subscribe, channel)
+            .await?;
+        if channel.starts_with(PERSONAL_PREFIX) {
+            return Ok(None);
+        }
+        let recovered = |extent: &Extent| {
+            saved
+                .filter(|(offset, epoch)| extent.continues(*offset, epoch))
+                .map(|(offset, _)| offset)
+        };
+        let newest = Read::new(channel, ReadFrom::Last);
+        let mut extent = self.extent(channel).await?;
+        if saved.is_some() && recovered(&extent).is_none() {
+            // Only a majority may say that records are lost. A single node may just be behind.
+            self.read(user, &newest.clone().limit(0)).await?;
+            extent = self.extent(channel).await?;
+        }
+        let offset = recovered(&extent).unwrap_or(extent.high_watermark);
+        let mut end = offset;
+        if offset < extent.high_watermark {
+            // The record at the high watermark may have expired, and the client would wait for it.
+            let page = self
+                .read(user, &newest.limit(1).consistency(Consistency::Local))
+                .await?;
+            end = match page.records.last() {
+                _ if page.high_watermark < extent.high_watermark => extent.high_watermark,
+                last => last.map_or(offset, |last| offset.max(last.offset)),
+            };
+        }
+        let reader = self
+            .messages
+            .metered(user.connection.clone())
+            .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
+        Ok(Some(Following {
+            reader: reader.map_err(|error| self.rejected(&error))?,
+            is_recovered: recovered(&extent).is_some(),
+            epoch: extent.epoch,
+            offset,
+            end,
+        }))
+    }
+
+    /// Reads a page. Unless `epoch` is empty, the offset in `start` must belong to it.
+    pub(crate) async fn history(
+        &self,
+        user: &User,
+        channel: &str,
+        start: Start,
+        epoch: &str,
+        limit: u64,
+    ) -> Result<HistoryPage, Refusal> {
+        self.authorize(user, Rate::Reads, Right::History, channel).await?;
+        let read = Read::new(channel, ReadFrom::Last)
+            .limit(limit.min(PAGE_RECORDS))
+            .max_bytes(PAGE_BYTES);
+        let read = match start {
+            _ if limit == 0 => read,
+            Start::Newest => read,
+            Start::Before(offset) => read.before(offset.max(1)),
+            Start::Oldest => read.from(ReadFrom::Since(0)),
+            Start::After(offset) => read.from(ReadFrom::Offset(offset.saturating_add(1))),
+        };
+        let page = self.read(user, &read).await?;
+        let current = self.extent(channel).await?.epoch;
+        if page
+            .records
+            .first()
+            .is_some_and(|first| current.origin.is_none_or(|origin| first.log_index < origin))
+        {
+            // The topic was replaced between the two answers.
+            return Err(Refusal::UNAVAILABLE);
+        }
+        let current = current.to_string();
+        if matches!(start, Start::After(1..) | Start::Before(1..)) && !epoch.is_empty() && epoch != current {
+            return Err(Refusal::UNRECOVERABLE);
+        }
+        let may_have_more = match start {
+            Start::Newest | Start::Before(_) => page
+                .records
+                .first()
+                .is_some_and(|first| first.offset > page.log_start_offset),
+            Start::Oldest | Start::After(_) => page.next_offset <= page.high_watermark,
+        };
+        Ok(HistoryPage {
+            records: page.records,
+            epoch: current,
+            high_watermark: page.high_watermark,
+            may_have_more,
+        })
+    }
+
+    /// Lists the user's conversations, without those that the user may not subscribe to.
+    pub(crate) async fn conversations(
+        &self,
+        user: &User,
+        after: Option<String>,
+        limit: u64,
+    ) -> Result<ConversationPage, Refusal> {
+        let queues = self.queues.lock().clone();
+        let is_visible =
+            |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
+        let mut page = self.list(user, after, limit).await?;
+        // `next_after` has the topic of the last row, so a page goes on until that row is a visible one.
+        while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
+            page.conversations.retain(is_visible);
+            let mut next = self
+                .list(user, page.next_after.clone(), MAX_CONVERSATIONS)
+                .await?;
+            if let Some(place) = next.conversations.iter().position(is_visible) {
+                next = self.list(user, page.next_after, place as u64 + 1).await?;
+            }
+            page.conversations.append(&mut next.conversations);
+            page.next_after = next.next_after;
+        }
+        page.conversations.retain(is_visible);
+        for row in &mut page.conversations {
+            row.last.take_if(|_| !user.may(Right::History, &row.topic));
+        }
+        Ok(page)
+    }
+
+    async fn list(
+        &self,
+        user: &User,
+        after: Option<String>,
+        limit: u64,
+    ) -> Result<ConversationPage, Refusal> {
+        user.take(Rate::Reads)?;
+        let mut query = ConversationQuery::new(user.name());
+        (query.after, query.limit) = (after, limit.clamp(1, MAX_CONVERSATIONS));
+        if query.after.is_some() && query.place().is_none() {
+            return Err(Refusal::bad_request(
+                "`after` is the `next_after` of the previous page",
+            ));
+        }
+        let page = Box::pin(self.client.conversations(&query))
+            .await
+            .map_err(|error| self.unread(&error))?;
+        // A row takes its last message and two markers from the log.
+        pace(user, vec![0; 3 * page.conversations.len()]).await;
+        Ok(page)
+    }
+
+    async fn extent(&self, topic: &str) -> Result<Extent, Refusal> {
+        match Box::pin(self.messages.topic_end(topic)).await {
+            Ok(end) => Ok(Extent::from(&end)),
+            Err(EndError::Refused(reason)) => Err(self.rejected(&reason)),
+            Err(error) => Err(self.unread(&ReadError::Unavailable(error.to_string()))),
+        }
+    }
+
+    async fn read(&self, user: &User, read: &Read) -> Result<ReadPage, Refusal> {
+        let client = self.client.metered(user.connection.clone());
+        let page = Box::pin(client.read_page(read))
+            .await
+            .map_err(|error| self.unread(&error))?;
+        let sizes: Vec<_> = page.records.iter().map(size_of_body).collect();
+        let _held = user.connection.charge(sizes.iter().sum());
+        pace(user, sizes).await;
+        Ok(page)
+    }
+}
+
+pub(crate) fn size_of_body(record: &RecordLine) -> usize {
+    record.data.as_ref().unwrap_or(&record.text).len()
+}
+
+/// Counts records of these sizes, and waits until the user may have them.
+pub(super) async fn pace(user: &User, sizes: Vec<usize>) {
+    let now = Instant::now();
+    if let Some(until) = sizes
+        .into_iter()
+        .filter_map(|bytes| user.account.spend(Pace::Records, bytes, now))
+        .max()
+    {
+        sleep_until(until).await;
+    }
+}

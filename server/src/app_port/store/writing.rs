@@ -1,0 +1,141 @@
+//! Stores a user's messages and read markers.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use wiber_client::{Publish, PublishError, Published};
+use wiber_protocol::{conversation::HEADER_SENDER, line::check_id};
+
+use super::{Store, headroom::Room};
+use crate::{
+    app_figures::Cause,
+    app_port::{
+        limits::Rate,
+        payload::{Payload, id_prefix},
+        refusal::Refusal,
+        rights::{Right, is_conversation_of},
+        user::User,
+    },
+};
+
+/// Together, these two stay below the 5 s after which an SDK gives up a command.
+const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_ID_BYTES: usize = 128;
+
+impl Store {
+    /// Stores a message with the user as its sender. The record has nothing of the socket, so a repetition on another
+    /// socket is the same message.
+    pub(crate) async fn send(
+        &self,
+        user: &User,
+        channel: &str,
+        id: Option<&str>,
+        payload: &Payload<'_>,
+    ) -> Result<Published, Refusal> {
+        let is_known = self.is_plain(channel);
+        self.authorize(user, Rate::Messages, Right::Publish, channel)
+            .await?;
+        let (bytes, max_bytes) = (payload.bytes().len(), user.account.limits.size_bytes);
+        if bytes > max_bytes as usize {
+            return Err(too_large(max_bytes.into()));
+        }
+        let mut publish = Publish::new(channel, payload.body(user.name(), channel))
+            .header(HEADER_SENDER, user.name())
+            .deadline(SEND_TIMEOUT);
+        if let Some(id) = id {
+            if id.len() > MAX_ID_BYTES || check_id(id).is_err() {
+                return Err(Refusal::bad_request("`id` has 1 to 128 bytes and no white space"));
+            }
+            publish = publish.id(id_prefix(user.name()) + id);
+        }
+        let is_new = !is_known && !self.exists(channel).await?;
+        if is_new {
+            user.take(Rate::Conversations)?;
+        }
+        let published = self
+            .publish(&publish, bytes, is_new)
+            .await
+            .inspect_err(|refusal| {
+                if is_new && *refusal != Refusal::OUTCOME_UNKNOWN {
+                    user.account.refund_conversation();
+                }
+            })?;
+        if !is_known {
+            self.note_plain(channel);
+        }
+        if let Some(offset) = published
+            .offset
+            .filter(|_| is_conversation_of(user.name(), channel))
+        {
+            let marked = timeout(MARK_TIMEOUT, self.client.mark_read(channel, user.name(), offset)).await;
+            if !matches!(marked, Ok(Ok(_))) {
+                tracing::debug!(
+                    ?marked,
+                    channel,
+                    "a message is stored, but may count as unread for its sender"
+                );
+            }
+        }
+        Ok(published)
+    }
+
+    /// Moves the user's read marker forward, and returns where it stands.
+    pub(crate) async fn mark_read(&self, user: &User, channel: &str, offset: u64) -> Result<u64, Refusal> {
+        self.authorize(user, Rate::Reads, Right::Subscribe, channel)
+            .await?;
+        if !is_conversation_of(user.name(), channel) {
+            return Err(Refusal::DENIED);
+        }
+        self.client
+            .mark_read(channel, user.name(), offset)
+            .await
+            .map_err(|error| self.unread(&error))
+    }
+
+    async fn exists(&self, topic: &str) -> Result<bool, Refusal> {
+        let found = Box::pin(self.client.topic(topic)).await;
+        Ok(found.map_err(|error| self.unread(&error))?.is_some())
+    }
+
+    async fn publish(
+        &self,
+        publish: &Publish,
+        bytes: usize,
+        is_new_topic: bool,
+    ) -> Result<Published, Refusal> {
+        let room = self
+            .cluster
+            .of_live_members(Room::of)
+            .into_iter()
+            .reduce(Room::least);
+        let room = room
+            .ok_or_else(|| self.logged(&"no node's admin port reports its status", Refusal::UNAVAILABLE))?;
+        let taken = self
+            .headroom
+            .lock()
+            .take(room, bytes, is_new_topic, Instant::now());
+        taken.map_err(|refusal| self.logged(&refusal.text, refusal.clone()))?;
+        Box::pin(self.client.send(publish))
+            .await
+            .map_err(|error| match error {
+                PublishError::IdConflict { .. } => {
+                    Refusal::bad_request("this `id` was used for another message")
+                }
+                PublishError::TooLarge { max_bytes } => too_large(max_bytes),
+                PublishError::TooManyTopics { .. } => self.logged(&error, Refusal::NO_TOPICS),
+                PublishError::Unknown(_) | PublishError::IdExpired { .. } => {
+                    self.logged(&error, Refusal::OUTCOME_UNKNOWN)
+                }
+                PublishError::Unavailable(_) => self.logged(&error, Refusal::UNAVAILABLE),
+                _ if error.refusal() == Some(wiber_client::Refusal::TopicFull) => {
+                    Refusal::over_limit(Cause::Size, "the channel is full")
+                }
+                PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => self.rejected(&error),
+            })
+    }
+}
+
+fn too_large(max_bytes: u64) -> Refusal {
+    Refusal::over_limit(Cause::Size, &format!("a message has at most {max_bytes} bytes"))
+}

@@ -1,0 +1,92 @@
+//! The claims of the two kinds of token: one for a connection, and one for a subscription.
+
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use wiber_protocol::conversation::check_person;
+
+use super::{
+    keys::Keys,
+    refusal::Refusal,
+    rights::{Allowed, Cap},
+};
+
+/// Every gateway keeps the `info` of each present client.
+const MAX_INFO_BYTES: usize = 1 << 10;
+/// How far `iat` may be ahead. A token from the future would outlive the removal of its user.
+const MAX_AHEAD_MS: i64 = 300_000;
+/// An SDK is told to refresh its token this long before `exp`, or after three quarters of a shorter time.
+const REFRESH_MARGIN_MS: i64 = 30_000;
+/// Timers of some SDKs overflow beyond 2³¹ ms.
+const MAX_TTL_S: u32 = 2_000_000;
+
+/// A time of a token, in Unix milliseconds. The claim has seconds, and may have a fraction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct UnixMs(pub i64);
+
+impl<'de> Deserialize<'de> for UnixMs {
+    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Ok(Self((f64::deserialize(from)? * 1e3) as i64))
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Claims {
+    pub sub: String,
+    pub exp: UnixMs,
+    iat: Option<UnixMs>,
+    info: Option<Value>,
+    /// `false` takes away the rights in the user's own conversations.
+    pub conversations: Option<bool>,
+    pub caps: Option<Vec<Cap>>,
+    /// The gateway subscribes the socket to these channels.
+    pub channels: Option<Vec<String>>,
+    /// Only a subscription token has this claim.
+    channel: Option<String>,
+    pub allow: Option<Allowed>,
+}
+
+impl Claims {
+    /// Verifies a connection token, or with `channel` a subscription token.
+    pub(super) fn verify(
+        keys: &Keys,
+        token: &str,
+        channel: Option<&str>,
+        now_ms: i64,
+    ) -> Result<Self, Refusal> {
+        let claims: Self = keys.verify(token)?;
+        let fault = if claims.channel.as_deref() != channel {
+            match channel {
+                Some(_) => "the claim `channel` must name this channel",
+                None => "a token with the claim `channel` opens no connection",
+            }
+        } else if check_person(&claims.sub).is_err() {
+            "`sub` has 1 to 244 bytes and no control characters"
+        } else if claims.iat.is_some_and(|issued| issued.0 > now_ms + MAX_AHEAD_MS) {
+            "`iat` is in the future; it counts seconds"
+        } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
+            "`info` has at most 1024 bytes"
+        } else if claims.exp.0 <= now_ms {
+            return Err(Refusal::EXPIRED_TOKEN);
+        } else {
+            return Ok(claims);
+        };
+        Err(Refusal::invalid_token(fault))
+    }
+
+    pub(super) fn issued_s(&self) -> Option<i64> {
+        self.iat.map(|issued| issued.0.div_euclid(1_000))
+    }
+
+    /// Returns the claim `info` as JSON on one line.
+    pub(super) fn info(&self) -> Option<String> {
+        self.info.as_ref().map(Value::to_string)
+    }
+
+    /// Returns after how many seconds an SDK shall refresh the token, so that the new one arrives before `exp`.
+    pub(super) fn ttl_s(&self, now_ms: i64) -> u32 {
+        let left_ms = self.exp.0.saturating_sub(now_ms).max(0);
+        let ttl_s = (left_ms - (left_ms / 4).min(REFRESH_MARGIN_MS)) / 1_000;
+        u32::try_from(ttl_s).unwrap_or(MAX_TTL_S).clamp(1, MAX_TTL_S)
+    }
+}

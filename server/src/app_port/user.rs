@@ -1,0 +1,60 @@
+//! The user of one socket.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use tokio::time::Instant;
+
+use super::{
+    limits::{Account, Rate},
+    refusal::Refusal,
+    rights::{Right, Rights},
+    token::Claims,
+};
+use crate::{connections::Connection, people::Who};
+
+pub(super) struct User {
+    pub who: Arc<Who>,
+    pub account: Arc<Account>,
+    pub rights: RwLock<Rights>,
+    /// Records that are read for the user count towards its budget.
+    pub connection: Arc<Connection>,
+}
+
+impl User {
+    /// Returns a user without rights.
+    pub(super) fn new(claims: &Claims, account: Arc<Account>, connection: Arc<Connection>) -> Self {
+        let who = Who {
+            user: claims.sub.clone(),
+            client: format!("{:032x}", rand::random::<u128>()),
+            info: claims.info(),
+        };
+        Self {
+            who: who.into(),
+            account,
+            rights: RwLock::default(),
+            connection,
+        }
+    }
+
+    /// Replaces the rights of the connection token.
+    pub(super) fn adopt(&self, claims: Claims) {
+        let mut rights = self.rights.write();
+        rights.has_conversations = claims.conversations.unwrap_or(true);
+        rights.caps = claims.caps.unwrap_or_default();
+        rights.claimed = claims.channels.unwrap_or_default();
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.who.user
+    }
+
+    pub(super) fn may(&self, right: Right, channel: &str) -> bool {
+        self.rights.read().allow(self.name(), right, channel)
+    }
+
+    /// Counts one use, or refuses it.
+    pub(super) fn take(&self, rate: Rate) -> Result<(), Refusal> {
+        self.account.take(rate, Instant::now())
+    }
+}

@@ -1,0 +1,187 @@
+//! What a client sends. Fields that the gateway does not need are left out, and both parsers skip them.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+/// An id and one request. Without both, it answers a ping.
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Command {
+    #[prost(uint32, tag = 1)]
+    pub id: u32,
+    #[prost(message, optional, tag = 4)]
+    pub connect: Option<Connect>,
+    #[prost(message, optional, tag = 5)]
+    pub subscribe: Option<Subscribe>,
+    #[prost(message, optional, tag = 6)]
+    pub unsubscribe: Option<OnChannel>,
+    #[prost(message, optional, tag = 7)]
+    pub publish: Option<Publish>,
+    #[prost(message, optional, tag = 8)]
+    pub presence: Option<OnChannel>,
+    #[prost(message, optional, tag = 9)]
+    pub presence_stats: Option<OnChannel>,
+    #[prost(message, optional, tag = 10)]
+    pub history: Option<History>,
+    #[prost(message, optional, tag = 11)]
+    pub ping: Option<Ignored>,
+    #[prost(message, optional, tag = 12)]
+    pub send: Option<Ignored>,
+    #[prost(message, optional, tag = 13)]
+    pub rpc: Option<Rpc>,
+    #[prost(message, optional, tag = 14)]
+    pub refresh: Option<Refresh>,
+    #[prost(message, optional, tag = 15)]
+    pub sub_refresh: Option<SubRefresh>,
+}
+
+pub(crate) enum Request {
+    Connect(Connect),
+    Subscribe(Subscribe),
+    Unsubscribe(OnChannel),
+    Publish(Publish),
+    Presence(OnChannel),
+    PresenceStats(OnChannel),
+    History(History),
+    Rpc(Rpc),
+    Refresh(Refresh),
+    SubRefresh(SubRefresh),
+    Ping,
+}
+
+impl Command {
+    /// Returns the request that needs an answer. `send` needs none, and the gateway has no use for it.
+    pub(crate) fn into_request(self) -> Option<Request> {
+        (self.connect.map(Request::Connect))
+            .or(self.subscribe.map(Request::Subscribe))
+            .or(self.unsubscribe.map(Request::Unsubscribe))
+            .or(self.publish.map(Request::Publish))
+            .or(self.presence.map(Request::Presence))
+            .or(self.presence_stats.map(Request::PresenceStats))
+            .or(self.history.map(Request::History))
+            .or(self.rpc.map(Request::Rpc))
+            .or(self.refresh.map(Request::Refresh))
+            .or(self.sub_refresh.map(Request::SubRefresh))
+            .or(self.ping.map(|_| Request::Ping))
+    }
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Connect {
+    #[prost(string, tag = 1)]
+    pub token: String,
+    /// The positions in the channels of the claim `channels`.
+    #[prost(btree_map = "string, message", tag = 3)]
+    pub subs: BTreeMap<String, Subscribe>,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Subscribe {
+    #[prost(string, tag = 1)]
+    pub channel: String,
+    #[prost(string, tag = 2)]
+    pub token: String,
+    #[prost(bool, tag = 3)]
+    pub recover: bool,
+    #[prost(string, tag = 6)]
+    pub epoch: String,
+    #[prost(uint64, tag = 7)]
+    pub offset: u64,
+    #[prost(bool, tag = 11)]
+    pub join_leave: bool,
+    #[prost(message, optional, tag = 13)]
+    #[serde(rename = "tf")]
+    pub filter: Option<Ignored>,
+    #[prost(int64, tag = 14)]
+    pub flag: i64,
+    /// 0 for a stream. Maps and polls have other numbers.
+    #[prost(int32, tag = 15)]
+    #[serde(rename = "type")]
+    pub kind: i32,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct OnChannel {
+    #[prost(string, tag = 1)]
+    pub channel: String,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Publish {
+    #[prost(string, tag = 1)]
+    pub channel: String,
+    #[prost(bytes = "vec", tag = 2)]
+    #[serde(deserialize_with = "raw_json")]
+    pub data: Vec<u8>,
+    #[prost(int32, tag = 3)]
+    #[serde(rename = "type")]
+    pub kind: i32,
+    #[prost(string, tag = 4)]
+    pub key: String,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct History {
+    #[prost(string, tag = 1)]
+    pub channel: String,
+    /// 0 asks only for the position, and a negative number for a full page.
+    #[prost(int32, tag = 7)]
+    pub limit: i32,
+    #[prost(message, optional, tag = 8)]
+    pub since: Option<Since>,
+    #[prost(bool, tag = 9)]
+    pub reverse: bool,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Since {
+    #[prost(uint64, tag = 1)]
+    pub offset: u64,
+    #[prost(string, tag = 2)]
+    pub epoch: String,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Rpc {
+    #[prost(bytes = "vec", tag = 1)]
+    #[serde(deserialize_with = "raw_json")]
+    pub data: Vec<u8>,
+    #[prost(string, tag = 2)]
+    pub method: String,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Refresh {
+    #[prost(string, tag = 1)]
+    pub token: String,
+}
+
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct SubRefresh {
+    #[prost(string, tag = 1)]
+    pub channel: String,
+    #[prost(string, tag = 2)]
+    pub token: String,
+}
+
+/// A message whose fields do not matter.
+#[derive(PartialEq, Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ignored {}
+
+/// Takes any JSON value as its text.
+pub(crate) fn raw_json<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    Ok(<&RawValue>::deserialize(from)?.get().into())
+}

@@ -1,0 +1,85 @@
+//! The limits of one user, and of all users together.
+
+use serde_json::json;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::rig::{DM, PATH, Rig, User, token};
+use crate::{
+    home::Home,
+    socket::{Socket, upgrade},
+};
+
+#[test]
+fn a_user_has_one_allowance_over_all_sockets_and_reconnects() {
+    let rig = Rig::new(&["--app-limit", "sockets=2,subscriptions=1,size=10,conversations=1"]);
+    let [mut ada, mut phone, mut bob] = ["ada", "ada", "bob"].map(|name| rig.user(name, &json!({})));
+    assert_eq!(rig.stranger().connect(&token("ada", &json!({}))), Err(3013));
+    ada.subscribe(DM).unwrap();
+    assert_eq!(phone.subscribe("#ada"), Err(111));
+    assert_eq!(ada.send(DM, "1", "12345678901"), Err(106));
+    ada.send(DM, "1", "1234567890").unwrap();
+    drop((ada, phone));
+    wait_for("ada has left", TIMEOUT, || {
+        (rig.metric("app_users") == 1 && rig.metric("app_subscriptions") == 0).then_some(())
+    });
+    let mut ada = rig.user("ada", &json!({}));
+    ada.subscribe("#ada").unwrap();
+    assert_eq!(ada.send("dm:ada:eve", "1", "hi"), Err(111));
+    ada.send(DM, "2", "hi").unwrap();
+    bob.send("dm:bob:eve", "1", "hi").unwrap();
+    assert_eq!(
+        ["sockets", "subscriptions", "size", "conversations"].map(|cause| rig.refusals(cause)),
+        [1; 4]
+    );
+}
+
+#[test]
+fn a_flood_is_refused_for_its_user_only() {
+    let rig = Rig::new(&["--app-limit", "messages=1,reads=1"]);
+    let [mut ada, mut bob] = ["ada", "bob"].map(|name| rig.user(name, &json!({})));
+    for (command, cause) in [("publish", "messages"), ("history", "reads")] {
+        let asked = json!({"channel": DM, "data": 1});
+        assert_eq!((0..30).find_map(|_| ada.ask(command, &asked).err()), Some(111));
+        assert!(bob.ask(command, &asked).is_ok() && rig.refusals(cause) == 1);
+    }
+}
+
+#[test]
+fn all_users_together_leave_topics_and_connections_to_the_backend() {
+    let home = Home::without_gateway(1);
+    home.cluster.configure("limits:\n  max_topics: 20\n");
+    let rig = Rig::of(home, 256, &[]);
+    let mut users = Vec::new();
+    while let (101, socket) = upgrade(rig.port, PATH, &[]) {
+        let (mut user, name) = (
+            User {
+                socket,
+                pushes: [].into(),
+            },
+            format!("u{}", users.len()),
+        );
+        user.connect(&token(&name, &json!({}))).unwrap();
+        assert!(matches!(
+            user.send(&format!("dm:shop:{name}"), "1", "hi"),
+            Ok(_) | Err(100)
+        ));
+        users.push(user);
+    }
+    assert_eq!(users.len() as u64, rig.metric("app_sockets_max"));
+    assert!(rig.refusals("topics") > 0 && rig.refusals("connections") == 1);
+    users[0].send("dm:shop:u0", "2", "hi").unwrap();
+    rig.publish("orders", "hi");
+    Socket::open(rig.home.port, "/live/records/orders");
+}
+
+#[test]
+fn strangers_give_way_to_users_and_a_silent_user_is_closed() {
+    let rig = Rig::of(Home::without_gateway(1), 256, &["--ping-interval", "1"]);
+    let mut strangers: Vec<_> = (0..rig.metric("app_sockets_max") / 2)
+        .map(|_| rig.stranger())
+        .collect();
+    assert_eq!(strangers[0].socket.close_code(), 3013);
+    let mut ada = rig.user("ada", &json!({}));
+    assert_eq!(ada.socket.text(), "{}");
+    assert_eq!(ada.socket.close_code(), 3012);
+}

@@ -1,0 +1,102 @@
+//! A client that comes back gets all that it has missed, or is told that it has not.
+
+use serde_json::{Value, json};
+
+use super::rig::{DM, Rig, User, token};
+
+/// Subscribes on a new socket. Returns `recovered`, `offset` and `end` of the answer.
+fn recover(rig: &Rig, offset: u64, epoch: &Value) -> (Value, User) {
+    let mut ada = rig.user("ada", &json!({}));
+    let answer = ada
+        .ask(
+            "subscribe",
+            &json!({"channel": DM, "recover": true, "offset": offset, "epoch": epoch}),
+        )
+        .unwrap();
+    assert!(ada.pushes.is_empty(), "a record has overtaken the answer");
+    (
+        json!([answer["recovered"], answer["offset"], answer["data"]["end"]]),
+        ada,
+    )
+}
+
+#[test]
+fn a_recovery_answers_with_the_clients_offset_and_admits_each_loss() {
+    let [rig, other] = [(); 2].map(|()| Rig::new(&[]));
+    for _ in 0..5 {
+        rig.publish(DM, "hi");
+        other.publish(DM, "hi");
+    }
+    let epoch = rig.user("ada", &json!({})).subscribe(DM).unwrap()["epoch"].take();
+    let (answer, mut ada) = recover(&rig, 2, &epoch);
+    assert_eq!(answer, json!([true, 2, 5]));
+    rig.publish(DM, "hi");
+    assert_eq!([(); 4].map(|()| ada.push()["pub"]["offset"].take()), [3, 4, 5, 6]);
+    assert_eq!(recover(&other, 2, &epoch).0, json!([false, 5, 5]));
+    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":4}"#);
+    assert_eq!(recover(&rig, 3, &epoch).0, json!([true, 3, 6]));
+    for lost in [0, 2, 7, u64::MAX] {
+        assert_eq!(recover(&rig, lost, &epoch).0, json!([false, 6, 6]));
+    }
+    rig.backend("DELETE", &format!("/api/topics/{DM}"), "");
+    let (answer, mut ada) = recover(&rig, 5, &epoch);
+    assert_eq!(answer[0], false);
+    rig.publish(DM, "again");
+    assert_eq!(ada.push()["pub"]["data"], "again");
+}
+
+#[test]
+fn the_first_record_of_a_channel_comes_after_its_epoch() {
+    let rig = Rig::new(&[]);
+    let claim = json!({"channels": [DM]});
+    let (mut ada, mut bob) = (rig.user("ada", &json!({})), rig.user("bob", &claim));
+    let empty = ada.subscribe(DM).unwrap()["epoch"].take();
+    rig.publish(DM, "first");
+    assert_eq!(ada.push()["unsubscribe"]["code"], 2500);
+    let again = ada
+        .ask(
+            "subscribe",
+            &json!({"channel": DM, "recover": true, "epoch": empty}),
+        )
+        .unwrap();
+    assert_eq!(again["recovered"], true);
+    assert_eq!(bob.push()["subscribe"]["epoch"], again["epoch"]);
+    assert_eq!(
+        [ada, bob].map(|mut user| user.push()["pub"]["data"].take()),
+        ["first"; 2]
+    );
+    rig.publish(DM, "second");
+    let (mut bob, subs) = (
+        rig.stranger(),
+        json!({"recover": true, "offset": 1, "epoch": again["epoch"]}),
+    );
+    let connected = bob
+        .ask(
+            "connect",
+            &json!({"token": token("bob", &claim), "subs": {DM: subs, "dm:ada:eve": subs}}),
+        )
+        .unwrap();
+    assert_eq!(connected["subs"].as_object().unwrap().len(), 1);
+    assert_eq!(bob.push()["pub"]["data"], "second");
+}
+
+#[test]
+fn a_deletion_that_overtakes_a_slow_reader_ends_its_subscription() {
+    let rig = Rig::new(&["--send-timeout", "600", "--app-limit", "reads=10000"]);
+    rig.publish(DM, "first");
+    let mut ada = rig.user("ada", &json!({}));
+    let epoch = ada.subscribe(DM).unwrap()["epoch"].take();
+    for _ in 0..40 {
+        rig.publish(DM, &"x".repeat(500_000));
+    }
+    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":41}"#);
+    for offset in 1..40 {
+        let push = ada.push();
+        if push["unsubscribe"]["code"] == 2500 {
+            assert_eq!(recover(&rig, offset, &epoch).0, json!([false, 41, 41]));
+            return;
+        }
+        assert_eq!(push["pub"]["offset"], offset + 1);
+    }
+    panic!("the gateway has kept 20 MB for one reader");
+}

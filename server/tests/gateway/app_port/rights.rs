@@ -1,0 +1,272 @@
+//! Runs the two tables of rights in `docs/app-port.md`.
+
+use serde_json::{Value, json};
+
+use super::rig::{ALL, DM, Rig, User, caps, claims, jwt, now_s, signed_with, token};
+
+const DOCUMENT: &str = include_str!("../../../../docs/app-port.md");
+const UNLIMITED: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
+
+/// Returns the head and the rows of the table whose first column has this name.
+fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
+    let lines = DOCUMENT
+        .lines()
+        .skip_while(|line| !line.starts_with(&format!("| {name} |")));
+    let cells = |line: &str| {
+        line.trim_matches('|')
+            .split('|')
+            .map(|cell| cell.trim().replace('`', ""))
+            .collect()
+    };
+    let mut rows = lines.take_while(|line| line.starts_with('|')).map(cells);
+    (rows.next().unwrap(), rows.skip(1).collect())
+}
+
+fn channels(column: &str) -> &'static [&'static str] {
+    match column {
+        "own conversation" => &[DM],
+        "another's conversation" => &["dm:bob:eve", "dm:bob:ada", "dm:ada:bob:eve", "dm:%61da:bob"],
+        "granted channel" => &["room"],
+        "pattern" => &[
+            "dm:ada:b.>",
+            "dm:ada:b.*",
+            ">",
+            "a.>.b",
+            "room --start",
+            "room\nPUB x y",
+            "",
+        ],
+        "queue" => &["mail"],
+        "Wiber's own topic" => &[
+            "dead.mail.workers",
+            "results.mail",
+            "_inbox.00",
+            "read markers",
+            "job notes",
+        ],
+        "own # channel" => &["#ada"],
+        "another's # channel" => &["#bob", "#"],
+        other => panic!("no channels for the column {other}"),
+    }
+}
+
+fn command(request: &str, channel: &str) -> (String, Value) {
+    let data = match request {
+        "call send" => json!({"channel": channel, "id": "m", "data": 1}),
+        "call read" => json!({"channel": channel, "offset": 1}),
+        "call conversations" => json!({}),
+        "publish" => json!({"channel": channel, "data": 1}),
+        _ => json!({"channel": channel}),
+    };
+    match request.strip_prefix("call ") {
+        Some(method) => ("rpc".to_owned(), json!({"method": method, "data": data})),
+        None => (request.to_owned(), data),
+    }
+}
+
+fn may(user: &mut User, request: &str, channel: &str) -> bool {
+    let (name, arguments) = command(request, channel);
+    match user.ask(&name, &arguments) {
+        Ok(page) if request == "call conversations" => page["data"]["conversations"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|row| row["channel"] == channel),
+        Ok(_) => true,
+        Err(103) => false,
+        Err(code) => panic!("{request} on {channel:?}: {code}"),
+    }
+}
+
+fn filled() -> Rig {
+    let rig = Rig::new(&UNLIMITED);
+    rig.backend("PUT", "/api/queues/mail", "{}");
+    for topic in [DM, "dm:bob:eve", "dm:bob:ada", "room", "mail"] {
+        rig.publish(topic, "hi");
+    }
+    rig
+}
+
+#[test]
+fn every_request_on_every_kind_of_channel_follows_the_table() {
+    let (rig, (head, rows)) = (filled(), table("request"));
+    for (place, column) in head.iter().enumerate().skip(2) {
+        let is_granted = !column.ends_with("conversation");
+        for channel in channels(column) {
+            let mut ada = rig.user("ada", &if is_granted { caps(&["*"], &ALL) } else { json!({}) });
+            for row in &rows {
+                assert_eq!(
+                    may(&mut ada, &row[0], channel),
+                    row[place] == "yes",
+                    "{} on {channel:?}",
+                    row[0]
+                );
+            }
+            if is_granted {
+                let asked = json!({"channel": channel, "token": token("ada", &json!({"channel": channel, "allow": ALL}))});
+                let mut ada = rig.user("ada", &json!({}));
+                let [subscribed, refreshed] =
+                    ["subscribe", "sub_refresh"].map(|name| ada.ask(name, &asked).is_ok());
+                let connected = rig
+                    .stranger()
+                    .connect(&token("ada", &json!({"channels": [channel]})))
+                    .unwrap();
+                assert_eq!(
+                    [subscribed, refreshed, connected["subs"][channel].is_object()],
+                    [rows[0][place] == "yes"; 3],
+                    "{channel:?}"
+                );
+            }
+        }
+    }
+    assert_eq!(rig.backend("GET", "/api/topics/mail", "")["high_watermark"], 1);
+}
+
+#[test]
+fn each_request_needs_exactly_its_right() {
+    let (rig, (_, mut rows)) = (filled(), table("request"));
+    rows.retain(|row| !row[1].is_empty());
+    for right in ALL {
+        let mut more = caps(&[DM], &[right]);
+        more["conversations"] = false.into();
+        let mut by_caps = rig.user("ada", &more);
+        let mut by_claim = rig.user("ada", &json!({"conversations": false, "channels": [DM]}));
+        let mut by_token = rig.user("ada", &json!({"conversations": false}));
+        let granting = token("ada", &json!({"channel": DM, "allow": [right]}));
+        assert_eq!(
+            by_token.ask("subscribe", &json!({"channel": "room", "token": granting})),
+            Err(103)
+        );
+        by_token
+            .ask("subscribe", &json!({"channel": DM, "token": granting}))
+            .unwrap();
+        for row in &rows {
+            assert_eq!(
+                may(&mut by_caps, &row[0], DM),
+                row[1] == right,
+                "{} with {right}",
+                row[0]
+            );
+        }
+        for row in &rows[1..] {
+            assert_eq!(
+                may(&mut by_token, &row[0], DM),
+                row[1] == right || row[1] == "sub",
+                "{}",
+                row[0]
+            );
+            assert_eq!(may(&mut by_claim, &row[0], DM), row[1] == "sub", "{}", row[0]);
+        }
+        assert!(may(&mut by_token, "unsubscribe", DM));
+        assert!(rows.iter().all(|row| !may(&mut by_token, &row[0], DM)));
+    }
+}
+
+fn bad_token(kind: &str, is_for_channel: bool) -> String {
+    let channel = (is_for_channel != (kind == "of the other kind")).then_some("room");
+    let mut changes = caps(&["*"], &ALL);
+    changes["channel"] = channel.into();
+    match kind {
+        "expired" => changes["exp"] = (now_s() - 1).into(),
+        "from before a removal" => changes["iat"] = (now_s() - 3_600).into(),
+        "unsigned" => return jwt("none", &claims("ada", &changes), |_| []),
+        "signed with another key" => return signed_with("another", &claims("ada", &changes)),
+        "without exp" => changes["exp"] = Value::Null,
+        "of another user" => changes["sub"] = "bob".into(),
+        other => assert_eq!(other, "of the other kind"),
+    }
+    token("ada", &changes)
+}
+
+#[test]
+fn a_bad_token_gets_the_code_of_the_table_and_allows_no_request() {
+    let (rig, (head, rows), (columns, requests)) = (filled(), table("token"), table("request"));
+    let mut removed = rig.user("ada", &json!({}));
+    rig.backend("POST", "/api/users/remove", r#"{"user":"ada"}"#);
+    assert_eq!(removed.socket.close_code(), 3503);
+    assert_eq!(
+        rig.stranger().connect(&token("ada", &json!({"iat": null}))),
+        Err(3503)
+    );
+    for row in &rows {
+        for (name, code) in head.iter().zip(row).skip(1).filter(|(_, code)| !code.is_empty()) {
+            let mut user = if name == "connect" {
+                rig.stranger()
+            } else {
+                rig.user("ada", &json!({}))
+            };
+            if name == "sub_refresh" {
+                user.ask(
+                    "subscribe",
+                    &json!({"channel": "room", "token": token("ada", &json!({"channel": "room"}))}),
+                )
+                .unwrap();
+            }
+            let asked = json!({"channel": "room", "token": bad_token(&row[0], name.starts_with("sub"))});
+            assert_eq!(
+                user.ask(name, &asked),
+                Err(code.parse().unwrap()),
+                "{name} with a token {}",
+                row[0]
+            );
+        }
+        let Ok(code) = row[1].parse() else { continue };
+        let connect = json!({"id": 2, "connect": {"token": bad_token(&row[0], false)}});
+        for request in &requests {
+            for column in &columns[2..] {
+                let (mut user, (name, arguments)) =
+                    (rig.stranger(), command(&request[0], channels(column)[0]));
+                user.socket
+                    .send(&format!("{connect}\n{}", json!({"id": 1, &name: arguments})));
+                assert_eq!(
+                    user.answer(&name),
+                    Err(code),
+                    "{} with a token {}",
+                    request[0],
+                    row[0]
+                );
+            }
+        }
+    }
+    assert_eq!(rig.metric("app_messages_total"), 0);
+    assert!(!rig.home.log().contains("eyJ"), "a token is in the log");
+}
+
+#[test]
+fn lists_and_news_name_no_conversation_that_is_not_granted() {
+    let rig = Rig::new(&[]);
+    let mut more = caps(&["dm:ada:yes*"], &["sub"]);
+    more["conversations"] = false.into();
+    let mut ada = rig.user("ada", &more);
+    ada.subscribe("#ada").unwrap();
+    for other in ["no1", "yes1", "no2", "no3", "yes2", "no4"] {
+        rig.publish(&format!("dm:ada:{other}"), "secret");
+    }
+    assert_eq!(
+        [(); 2].map(|()| ada.push()["pub"]["data"]["channel"].take()),
+        ["dm:ada:yes1", "dm:ada:yes2"]
+    );
+    let mut after = Value::Null;
+    for expected in [json!("yes2"), json!("yes1"), Value::Null] {
+        let mut page = ada
+            .call("conversations", &json!({"limit": 1, "after": after}))
+            .unwrap();
+        assert_eq!(page["conversations"][0]["with"], expected);
+        assert!(
+            !page.to_string().contains(":no") && !page.to_string().contains("secret"),
+            "{page}"
+        );
+        after = page["next_after"].take();
+    }
+    assert!(after.is_null());
+}
+
+#[test]
+fn a_topic_that_becomes_a_queue_is_closed() {
+    let rig = filled();
+    let mut ada = rig.user("ada", &caps(&["*"], &ALL));
+    assert!(may(&mut ada, "publish", "room") && may(&mut ada, "subscribe", "room"));
+    rig.backend("PUT", "/api/queues/room", "{}");
+    assert_eq!(ada.push()["unsubscribe"]["code"], 2000);
+    assert!(!may(&mut ada, "publish", "room"));
+}

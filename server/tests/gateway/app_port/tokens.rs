@@ -1,0 +1,204 @@
+//! Keys, expiry and refreshes, and what the port shows to strangers.
+
+use std::{fs, io::Write as _, process::Command};
+
+use ring::{rand::SystemRandom, signature};
+use serde_json::json;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use super::rig::{DM, PATH, Rig, SECRET, caps, claims, jwt, now_s, signed_with, token};
+use crate::{
+    home::Home,
+    http::ask,
+    socket::upgrade,
+    tools::{is_installed, succeeds},
+};
+
+#[test]
+fn keys_rotate_and_a_public_key_is_never_a_secret() {
+    if !is_installed("openssl") {
+        return;
+    }
+    let (rig, ada, random) = (Rig::new(&[]), claims("ada", &json!({})), SystemRandom::new());
+    let [ec, ed] = [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519]
+        .map(|kind| rcgen::KeyPair::generate_for(kind).unwrap());
+    succeeds(
+        Command::new("openssl")
+            .args(["genpkey", "-algorithm", "RSA", "-out"])
+            .arg(rig.home.path("rsa")),
+    );
+    let rsa = rcgen::KeyPair::from_pem(&fs::read_to_string(rig.home.path("rsa")).unwrap()).unwrap();
+    let (public, new) = (
+        [&ec, &ed, &rsa].map(rcgen::KeyPair::public_key_pem).concat(),
+        SECRET.to_uppercase(),
+    );
+    fs::write(rig.home.path("secret"), format!("{SECRET}2\n{public}{new}\n")).unwrap();
+    let connect = |token: String| rig.stranger().connect(&token).map(drop);
+    wait_for("the new secret", TIMEOUT, || {
+        connect(signed_with(&new, &ada)).ok()
+    });
+    assert_eq!(connect(signed_with(SECRET, &ada)), Err(3500));
+    let fixed = signature::EcdsaKeyPair::from_pkcs8(
+        &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
+        ec.serialized_der(),
+        &random,
+    )
+    .unwrap();
+    assert_eq!(
+        connect(jwt("ES256", &ada, |text| fixed.sign(&random, text).unwrap())),
+        Ok(())
+    );
+    for (name, pair) in [("EdDSA", &ed), ("RS256", &rsa)] {
+        let sign = |text: &[u8]| rcgen::SigningKey::sign(pair, text).unwrap();
+        assert_eq!(connect(jwt(name, &ada, sign)), Ok(()));
+        assert_eq!(connect(jwt(name, &ada, |_| sign(b"other"))), Err(3500));
+        assert_eq!(connect(signed_with(pair.public_key_raw(), &ada)), Err(3500));
+        assert_eq!(connect(signed_with(pair.public_key_pem(), &ada)), Err(3500));
+    }
+    for line in public.lines().chain([""]) {
+        assert_eq!(connect(signed_with(line, &ada)), Err(3500));
+    }
+}
+
+#[test]
+fn a_claim_that_cannot_be_honoured_makes_the_token_invalid() {
+    let rig = Rig::new(&["--app-audience", "chat"]);
+    rig.user("ada", &json!({"aud": "chat", "exp": 1e30}));
+    for (name, value) in [
+        ("aud", json!(null)),
+        ("aud", json!("shop")),
+        ("sub", json!("")),
+        ("sub", json!(42)),
+        ("nbf", json!(now_s() + 3_600)),
+        ("iat", json!(now_s() * 1_000)),
+        ("conversations", json!("false")),
+        ("info", json!("i".repeat(1_024))),
+        (
+            "caps",
+            json!([{"channels": ["a.+"], "match": "regex", "allow": []}]),
+        ),
+    ] {
+        assert_eq!(
+            rig.stranger()
+                .connect(&token("ada", &json!({"aud": "chat", name: value}))),
+            Err(3500),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_socket_ends_at_exp_unless_a_refresh_replaces_its_time_and_rights() {
+    let rig = Rig::new(&[]);
+    // On a slow machine, the tokens can expire before they are used.
+    let (exp, mut idle, mut ada) = wait_for("sockets with short tokens", TIMEOUT, || {
+        let (exp, mut more, mut idle, mut ada) = (
+            now_s() + 3,
+            caps(&["room"], &["sub"]),
+            rig.stranger(),
+            rig.stranger(),
+        );
+        more["exp"] = exp.into();
+        assert!(idle.connect(&token("ada", &more)).ok()?["ttl"].as_u64() < Some(3));
+        ada.connect(&token("ada", &more)).ok()?;
+        ada.subscribe("room").ok()?;
+        ada.ask("refresh", &json!({"token": token("ada", &json!({}))}))
+            .ok()?;
+        for (command, channel, exp) in [
+            ("subscribe", "kept", exp),
+            ("sub_refresh", "kept", exp + 3_600),
+            ("subscribe", "short", exp),
+        ] {
+            ada.ask(
+                command,
+                &json!({"channel": channel, "token": token("ada", &json!({"channel": channel, "exp": exp}))}),
+            )
+            .ok()?;
+        }
+        Some((exp, idle, ada))
+    });
+    assert_eq!(idle.socket.close_code(), 3005);
+    assert!(now_s() >= exp);
+    for (channel, code) in [("room", 2000), ("short", 2501)] {
+        let push = ada.push();
+        assert_eq!(
+            (&push["channel"], &push["unsubscribe"]["code"]),
+            (&json!(channel), &json!(code))
+        );
+    }
+    assert_eq!(
+        ["room", "short", "kept"].map(|channel| ada.subscribe(channel)),
+        [Err(103), Err(103), Err(105)]
+    );
+}
+
+#[test]
+fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
+    let mut rig = Rig::new(&[]);
+    let mut bob = rig.user("bob", &json!({}));
+    for frame in [
+        "x",
+        "[]",
+        r#"{"id":1}"#,
+        r#"{"ping":{}}"#,
+        r#"{"id":1,"connect":{}}"#,
+        r#"{"id":-1,"ping":{}}"#,
+    ] {
+        let mut ada = rig.user("ada", &json!({}));
+        ada.socket.send(frame);
+        assert_eq!(ada.socket.close_code(), 3501, "{frame}");
+    }
+    assert_eq!(rig.stranger().subscribe(DM), Err(3501));
+    let (_, mut binary) = upgrade(
+        rig.port,
+        PATH,
+        &[
+            ("sec-websocket-protocol", "centrifuge-protobuf"),
+            ("origin", "https://shop.example"),
+        ],
+    );
+    binary
+        .stream
+        .write_all(&[0x82, 0x82, 0, 0, 0, 0, b'{', b'}'])
+        .unwrap();
+    assert_eq!(binary.close_code(), 3501);
+    let mut large = rig.stranger().socket;
+    large.announce(100_000);
+    assert_eq!(large.close_code(), 1009);
+    assert_eq!(rig.refusals("bad_request"), 8);
+    for (path, status) in [
+        ("/healthz", 200),
+        (PATH, 400),
+        ("/", 404),
+        ("/api/topics", 404),
+        ("/live/records/room", 404),
+    ] {
+        assert_eq!(ask(rig.port, "GET", path, &[], "").status, status, "{path}");
+    }
+    bob.send(DM, "1", "still here").unwrap();
+    assert!(rig.home.end_gateway(rustix::process::Signal::TERM).success());
+    assert_eq!(bob.socket.close_code(), 3001);
+}
+
+#[test]
+fn wrong_flags_stop_the_start_with_a_way_out() {
+    let home = Home::without_gateway(1);
+    fs::write(home.path("short"), "hunter2").unwrap();
+    for (flags, hint) in [
+        ("", "--app-secret-file"),
+        ("--app-secret-file short", "openssl rand"),
+        ("--app-secret-file short --app-limit speed=1", "the names are"),
+    ] {
+        let status = home
+            .command()
+            .current_dir(home.path(""))
+            .args(["--app-port", "0"])
+            .args(flags.split_whitespace())
+            .status();
+        assert_eq!(status.unwrap().code(), Some(2));
+        assert!(
+            home.log().contains(hint) && !home.log().contains("hunter2"),
+            "{flags}"
+        );
+    }
+}
