@@ -113,6 +113,37 @@ pub async fn open(path: &str) -> Option<gloo_net::websocket::futures::WebSocket>
     None
 }
 
+/// Returns the texts of a WebSocket that was opened with `heartbeat=true`. They end when the socket closes, or when it stays
+/// silent, because a browser does not notice a dead link.
+#[cfg(feature = "hydrate")]
+pub fn texts(
+    socket: gloo_net::websocket::futures::WebSocket,
+) -> impl futures_util::Stream<Item = String> + Unpin {
+    use futures_util::{
+        StreamExt as _,
+        future::{Either, select},
+    };
+    use gloo_net::websocket::Message;
+
+    const SILENCE_MS: u32 = 40_000;
+
+    Box::pin(futures_util::stream::unfold(socket, |mut socket| async move {
+        loop {
+            // The block starts its timer only if no frame waits.
+            let silence = std::pin::pin!(async {
+                gloo_timers::future::TimeoutFuture::new(SILENCE_MS).await;
+            });
+            let Either::Left((Some(Ok(Message::Text(text))), _)) = select(socket.next(), silence).await
+            else {
+                return None;
+            };
+            if text != r#"{"event":"heartbeat"}"# {
+                return Some((text, socket));
+            }
+        }
+    }))
+}
+
 /// Returns the URL for a WebSocket at `path` on the gateway that served this page.
 #[cfg(feature = "hydrate")]
 pub fn socket_url(path: &str) -> Option<String> {

@@ -4,20 +4,21 @@ mod text;
 
 use std::{sync::Arc, time::Duration};
 
-use async_stream::stream;
-use futures_util::{Stream, StreamExt as _};
-use tokio::time::{sleep, timeout};
-use wiber_api::service::{
-    HISTORY_LIMIT, HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError,
-};
+use tokio::time::timeout;
+use wiber_api::service::{HISTORY_LIMIT, HistoryPage, PublishReport, PublishRequest, ServiceError};
 use wiber_client::{
-    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, Detailed, Group,
-    GroupOptions, LineError, Member, Meter, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal,
-    Restart, Subscribe, Subscription, SubscriptionEvent,
+    Client, Consistency, ConversationPage, ConversationQuery, ConversationWatch, Group, GroupOptions,
+    LineError, Member, PublishError, Read, ReadError, ReadFrom, ReadPage, Refusal, Subscribe,
+    tails::{EndError, TopicEnd},
 };
 
-use self::text::{exact_publish, message_view, stored_text};
-use crate::cluster::Cluster;
+pub(crate) use self::text::message_view;
+use self::text::{exact_publish, stored_text};
+use crate::{
+    cluster::Cluster,
+    connections::Connection,
+    feeds::{Feeds, Reader},
+};
 
 /// Timeout for publishing a message or changing a consumer group. A failover takes less time, so the request can still
 /// succeed after it.
@@ -25,28 +26,12 @@ pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a strong read, which needs the answers of a majority of the nodes. After the timeout, the gateway reads
 /// from one node instead.
 const STRONG_READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// The wait before the gateway tries again to read a topic's newest offset.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// If no start offset is given, this many existing records are sent before the new ones.
 const DEFAULT_HISTORY: u64 = 50;
 
 /// Tells a client why its socket closes.
 pub(crate) const CLUSTER_REPLACED: &str =
     "The cluster was replaced by a new cluster. Earlier positions are invalid.";
-
-/// An event of a followed conversation.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum FollowEvent {
-    /// The gateway is connected to a node. The next message has the offset `next_offset`.
-    Connected {
-        next_offset: u64,
-    },
-    Message(Box<MessageView>),
-    /// The gateway is connected to no node. It reconnects on its own, and no message is lost.
-    Disconnected {
-        detail: String,
-    },
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PublishFailure {
@@ -76,21 +61,47 @@ impl From<PublishFailure> for ServiceError {
 pub(crate) struct Messages {
     client: Client,
     cluster: Cluster,
+    pub(crate) feeds: Arc<Feeds>,
+    connection: Arc<Connection>,
 }
 
 impl Messages {
-    pub(crate) fn new(client: Client, cluster: Cluster) -> Self {
-        Self { client, cluster }
+    /// `connection` stands for the reads that belong to no single client.
+    pub(crate) fn new(client: &Client, cluster: Cluster, connection: Arc<Connection>) -> Self {
+        let client = client.metered(connection.clone());
+        Self {
+            feeds: Feeds::start(client.clone(), cluster.clone()),
+            client,
+            cluster,
+            connection,
+        }
     }
 
-    /// Returns a clone whose records count towards `meter`, which is the connection of the client that gets them.
-    pub(crate) fn metered(&self, meter: Arc<impl Meter>) -> Self {
-        Self::new(self.client.metered(meter), self.cluster.clone())
+    /// Returns a clone whose records count towards the connection of the client that gets them.
+    pub(crate) fn metered(&self, connection: Arc<Connection>) -> Self {
+        Self {
+            client: self.client.metered(connection.clone()),
+            connection,
+            ..self.clone()
+        }
+    }
+
+    /// Subscribes to a topic or a pattern.
+    pub(crate) fn reader(&self, subscribe: &Subscribe) -> Result<Reader, LineError> {
+        Reader::new(self.feeds.clone(), self.connection.clone(), subscribe)
+    }
+
+    /// Returns the end of a topic. Calls at the same time share one question to a majority.
+    pub(crate) async fn topic_end(&self, topic: &str) -> Result<TopicEnd, EndError> {
+        self.feeds.tails.end_of(topic).await
     }
 
     /// Returns a clone whose members and pulls have the name of this worker.
     pub(crate) fn as_worker(&self, worker: wiber_client::WorkerInfo) -> Result<Self, LineError> {
-        Ok(Self::new(self.client.as_worker(worker)?, self.cluster.clone()))
+        Ok(Self {
+            client: self.client.as_worker(worker)?,
+            ..self.clone()
+        })
     }
 
     /// Publishes a message to a conversation.
@@ -158,75 +169,25 @@ impl Messages {
         })
     }
 
-    /// Follows the messages that are published to a conversation from now on. Returns at once, even if no node is
-    /// connected yet. The stream ends when the cluster is [recreated](Cluster::recreated).
-    pub(crate) fn follow_new(
-        &self,
-        convo: &str,
-    ) -> Result<impl Stream<Item = FollowEvent> + use<>, ServiceError> {
-        let events = self
-            .subscribe(&Subscribe::new(convo))
-            .map_err(|error| invalid(&error.to_string()))?;
-        Ok(events.filter_map(async |(event, _)| follow_event(event)))
+    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`].
+    pub(crate) async fn first_followed(&self, convo: &str, from: Option<u64>) -> Result<u64, ServiceError> {
+        let page = self
+            .last(convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))
+            .await?;
+        Ok(first_offset(&page, from))
     }
 
-    /// Follows a conversation from the offset `from`, or from the last [`DEFAULT_HISTORY`] records if `from` is `None`.
-    /// The stream ends when the cluster is [recreated](Cluster::recreated), because old offsets are then invalid.
-    pub(crate) fn follow(
-        &self,
-        convo: String,
-        from: Option<u64>,
-    ) -> Result<impl Stream<Item = FollowEvent> + use<>, ServiceError> {
-        wiber_protocol::line::check_topic(&convo).map_err(|error| invalid(&error.to_string()))?;
-        let messages = self.clone();
-        let recreated = self.cluster.recreated();
-        Ok(stream! {
-            tokio::pin!(recreated);
-            let mut expected = loop {
-                match Box::pin(messages.last(&convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))).await {
-                    Ok(page) => break first_offset(&page, from),
-                    Err(error) => yield FollowEvent::Disconnected { detail: error.detail().to_owned() },
-                }
-                sleep(RETRY_INTERVAL).await;
-            };
-            let Ok(mut subscription) = messages.client.subscribe(&convo, Some(expected)) else { return };
-            while let Some(event) = next_event(&mut subscription, recreated.as_mut()).await {
-                if let Some(restart) = subscription.restart() {
-                    yield FollowEvent::Disconnected { detail: restart.to_string() };
-                }
-                let Some(event) = follow_event(event) else { continue };
-                match &event {
-                    FollowEvent::Connected { next_offset } => expected = *next_offset,
-                    FollowEvent::Message(message) => {
-                        // Replaced and expired records leave gaps. The page takes an unannounced gap for a loss.
-                        if message.offset > expected {
-                            yield FollowEvent::Connected { next_offset: message.offset };
-                        }
-                        expected = message.offset + 1;
-                    }
-                    FollowEvent::Disconnected { .. } => {}
-                }
-                yield event;
-            }
-            yield FollowEvent::Disconnected { detail: CLUSTER_REPLACED.to_owned() };
-        })
+    /// Returns the id of the cluster, once a node has named it.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        let connected = self.feeds.tails.cluster();
+        connected.map(|id| id.to_string()).or_else(|| self.cluster.id())
     }
 
-    /// Subscribes to a topic or a pattern. Each event comes with the restart of the topic that it reports, if any.
-    /// The stream ends when the cluster is [recreated](Cluster::recreated), because
-    /// the old topics are then gone.
-    pub(crate) fn subscribe(
-        &self,
-        subscribe: &Subscribe,
-    ) -> Result<impl Stream<Item = (Detailed<SubscriptionEvent>, Option<Restart>)> + use<>, LineError> {
-        let mut subscription = self.client.subscribe_to(subscribe)?;
-        let recreated = self.cluster.recreated();
-        Ok(stream! {
-            tokio::pin!(recreated);
-            while let Some(event) = next_event(&mut subscription, recreated.as_mut()).await {
-                yield (event, subscription.restart().cloned());
-            }
-        })
+    /// Returns whether a connected node belongs to the cluster `id`, or `None` if none has named its cluster.
+    pub(crate) fn is_of_cluster(&self, id: &str) -> Option<bool> {
+        let ids = self.cluster.ids();
+        let ids = ids.borrow();
+        (!ids.is_empty()).then(|| ids.iter().any(|known| known.to_string() == id))
     }
 
     /// Joins a consumer group. The returned future completes when the cluster is [recreated](Cluster::recreated),
@@ -335,35 +296,6 @@ fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
         Some(from) if page.consistency == Consistency::Strong => from.clamp(1, end),
         Some(from) => from.max(1),
     }
-}
-
-/// Waits for the next event of a subscription. Returns `None` when the cluster is recreated.
-async fn next_event(
-    subscription: &mut Subscription,
-    recreated: impl Future<Output = ()>,
-) -> Option<Detailed<SubscriptionEvent>> {
-    let event = tokio::select! {
-        biased;
-        () = recreated => return None,
-        event = subscription.next_detailed() => event,
-    };
-    // `recreated` misses a new cluster as long as a node of the old one runs.
-    (!matches!(subscription.restart(), Some(Restart::Cluster { .. }))).then_some(event)
-}
-
-/// Converts an event of the client library. Returns `None` for events that the page does not show, such as the report
-/// that the reader is slow.
-fn follow_event(event: Detailed<SubscriptionEvent>) -> Option<FollowEvent> {
-    Some(match event {
-        Detailed::Record(record) => FollowEvent::Message(Box::new(message_view("MSG", record.line))),
-        Detailed::Other(SubscriptionEvent::Connected { next_offset, .. }) => {
-            FollowEvent::Connected { next_offset }
-        }
-        Detailed::Other(SubscriptionEvent::Disconnected { reason }) => {
-            FollowEvent::Disconnected { detail: reason }
-        }
-        Detailed::Other(_) | Detailed::Live => return None,
-    })
 }
 
 /// Returns the error text for a publish when it is unknown whether the message was stored.

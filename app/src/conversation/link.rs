@@ -5,7 +5,7 @@ use futures_util::{
     StreamExt,
     future::{Either, select},
 };
-use gloo_net::websocket::{Message, futures::WebSocket};
+use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 use serde::{Deserialize, de::Error as _};
@@ -21,7 +21,7 @@ use super::{
 use crate::{
     api,
     reactive::spawn_until_cleanup,
-    reconnect::{Backoff, Link, open},
+    reconnect::{Backoff, Link, open, texts},
 };
 
 /// Timeout for a publish request, in milliseconds. The gateway's own timeout is shorter, so the gateway normally
@@ -40,7 +40,20 @@ struct TopicFrame {
     payload: Option<Box<MessageView>>,
     #[serde(default)]
     detail: String,
+    cluster: Option<String>,
+    #[serde(default)]
+    log_index: u64,
+    skipped: Option<Gap>,
 }
+
+#[derive(Deserialize)]
+struct Gap {
+    /// Present if the topic began at offset 1 again.
+    detail: Option<String>,
+}
+
+/// The cluster and the log index to which the transcript's offsets refer, once a socket has named them.
+type Origin = StoredValue<Option<(String, u64)>>;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -48,6 +61,7 @@ enum TopicEvent {
     Connected,
     Message,
     Disconnected,
+    Ended,
 }
 
 /// The next step after a frame from the WebSocket was handled.
@@ -69,15 +83,16 @@ pub(super) fn keep_current(context: Context) {
             send_all(context);
         }
     });
+    let origin = Origin::new(None);
     Effect::new(move |_| {
         if context.live.hidden() {
             return;
         }
-        spawn_until_cleanup(stay_connected(context));
+        spawn_until_cleanup(stay_connected(context, origin));
     });
 }
 
-async fn stay_connected(context: Context) {
+async fn stay_connected(context: Context, origin: Origin) {
     let mut backoff = Backoff::default();
     let path = encoded(&context.convo.get_value());
     context.link.set(Link::Opening);
@@ -85,10 +100,16 @@ async fn stay_connected(context: Context) {
         match ensure_history(context).await {
             HistoryState::Loaded => {
                 let from = context.transcript.with_untracked(Transcript::expected_offset);
-                if let Some(socket) = open(&format!("/live/topic/{path}?from={from}")).await
-                    && read_frames(socket, context, &mut backoff).await == NextStep::ReloadHistory
+                let known = origin
+                    .get_value()
+                    .map(|(cluster, index)| format!("&cluster={cluster}&log_index={index}"));
+                let known = known.unwrap_or_default();
+                if let Some(socket) =
+                    open(&format!("/live/topic/{path}?heartbeat=true&from={from}{known}")).await
+                    && read_frames(socket, context, origin, &mut backoff).await == NextStep::ReloadHistory
                 {
                     context.transcript.update(Transcript::clear_stored);
+                    origin.set_value(None);
                     continue;
                 }
             }
@@ -138,7 +159,7 @@ async fn ensure_history(context: Context) -> HistoryState {
 }
 
 /// Handles the frames in batches, so that a busy topic does not repaint the list for every message.
-async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff) -> NextStep {
+async fn read_frames(socket: WebSocket, context: Context, origin: Origin, backoff: &mut Backoff) -> NextStep {
     const MAX_BATCH: usize = 4_096;
     /// The pause after a batch, by its size, in milliseconds. A full batch is followed by the next one at once.
     fn pause_ms(frames: usize) -> u32 {
@@ -148,14 +169,11 @@ async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff)
             _ => 300,
         }
     }
-    let mut batches = socket.ready_chunks(MAX_BATCH);
+    let mut batches = texts(socket).ready_chunks(MAX_BATCH);
     while let Some(batch) = batches.next().await {
         let pause_ms = pause_ms(batch.len());
-        for message in batch {
-            let Ok(Message::Text(text)) = message else {
-                return NextStep::Reconnect;
-            };
-            match serde_json::from_str(&text).and_then(|frame| handle_frame(frame, context)) {
+        for text in batch {
+            match serde_json::from_str(&text).and_then(|frame| handle_frame(frame, context, origin)) {
                 Ok(NextStep::Continue) => backoff.reset(),
                 Ok(then) => return then,
                 Err(error) => leptos::logging::warn!("unreadable frame on /live/topic: {error}"),
@@ -166,10 +184,15 @@ async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff)
     NextStep::Reconnect
 }
 
-fn handle_frame(frame: TopicFrame, context: Context) -> serde_json::Result<NextStep> {
+fn handle_frame(frame: TopicFrame, context: Context, origin: Origin) -> serde_json::Result<NextStep> {
     let (transcript, missing) = (context.transcript, serde_json::Error::missing_field);
     Ok(match frame.event {
+        TopicEvent::Ended => NextStep::ReloadHistory,
+        TopicEvent::Connected if matches!(frame.skipped, Some(Gap { detail: Some(_) })) => {
+            NextStep::ReloadHistory
+        }
         TopicEvent::Connected => {
+            origin.set_value(frame.cluster.map(|cluster| (cluster, frame.log_index)));
             let next_offset = frame.next_offset.ok_or_else(|| missing("next_offset"))?;
             context.stalled.set(None);
             context.link.set(Link::Live);
@@ -179,6 +202,11 @@ fn handle_frame(frame: TopicFrame, context: Context) -> serde_json::Result<NextS
             }
         }
         TopicEvent::Message => {
+            origin.update_value(|origin| {
+                if let Some((_, log_index)) = origin {
+                    *log_index = frame.log_index;
+                }
+            });
             let message = frame.payload.ok_or_else(|| missing("payload"))?;
             match transcript.try_update(|transcript| transcript.receive(*message)) {
                 Some(Arrival::Gap { .. }) => NextStep::Reconnect,

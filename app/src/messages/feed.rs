@@ -27,7 +27,10 @@ pub(super) fn feed(query: &str) -> Feed {
     };
     #[cfg(feature = "hydrate")]
     {
-        let (live, path) = (crate::live::use_live(), format!("/live/conversations?{query}"));
+        let (live, path) = (
+            crate::live::use_live(),
+            format!("/live/conversations?{query}&heartbeat=true"),
+        );
         Effect::new(move |_| {
             if !live.hidden() && !live.paused() {
                 crate::reactive::spawn_until_cleanup(follow(feed, path.clone()));
@@ -40,7 +43,6 @@ pub(super) fn feed(query: &str) -> Feed {
 #[cfg(feature = "hydrate")]
 async fn follow(feed: Feed, path: String) {
     use futures_util::StreamExt as _;
-    use gloo_net::websocket::Message;
 
     #[derive(serde::Deserialize)]
     struct Frame {
@@ -51,8 +53,8 @@ async fn follow(feed: Feed, path: String) {
     }
     let mut backoff = crate::reconnect::Backoff::default();
     loop {
-        if let Some(mut socket) = crate::reconnect::open(&path).await {
-            while let Some(Ok(Message::Text(text))) = socket.next().await {
+        if let Some(mut socket) = crate::reconnect::open(&path).await.map(crate::reconnect::texts) {
+            while let Some(text) = socket.next().await {
                 backoff.reset();
                 feed.trouble.set(match serde_json::from_str(&text) {
                     Ok(Frame {

@@ -1,7 +1,7 @@
 //! The WebSocket of a terminal. It is open only while the tab is visible.
 
 use futures_util::StreamExt;
-use gloo_net::websocket::{Message, futures::WebSocket};
+use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::prelude::*;
 use serde::Deserialize;
@@ -40,16 +40,19 @@ pub(super) fn keep_connected(screen: Screen) {
 /// Reads the log and reconnects after a failure. Returns if the gateway has no log of this node.
 async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) {
     let path = format!(
-        "/ws/node/{}/logs?batch=true&tail={length}",
+        "/ws/node/{}/logs?heartbeat=true&batch=true&tail={length}",
         encoded(&screen.id.get_value())
     );
     let mut backoff = Backoff::default();
     screen.link.set(Link::Opening);
     loop {
         // `reconnect::open` would discard a socket that the gateway closes at once, with the frame that says why.
-        if let Some(mut socket) = socket_url(&path).and_then(|url| WebSocket::open(&url).ok()) {
+        if let Some(mut socket) = socket_url(&path)
+            .and_then(|url| WebSocket::open(&url).ok())
+            .map(crate::reconnect::texts)
+        {
             let mut is_first = true;
-            while let Some(Ok(Message::Text(text))) = socket.next().await {
+            while let Some(text) = socket.next().await {
                 let Ok(LogFrame {
                     event,
                     lines,

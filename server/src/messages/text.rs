@@ -54,7 +54,7 @@ pub(super) fn stored_text(request: &PublishRequest) -> Result<String, ServiceErr
     Ok(text)
 }
 
-pub(super) fn message_view(kind: &str, record: RecordLine) -> MessageView {
+pub(crate) fn message_view(kind: &str, record: RecordLine) -> MessageView {
     let timestamp = record.ts_secs();
     MessageView {
         sender: record.headers.get(HEADER_SENDER).cloned(),

@@ -6,7 +6,7 @@ use axum::{extract::State, response::Response};
 use tokio::sync::broadcast::error::RecvError;
 use wiber_api::view::LiveFrame;
 
-use super::{LiveState, Upgrade, json};
+use super::{LiveState, Upgrade, heartbeat::Heartbeat, json};
 use crate::{
     connections::Waiting,
     request::{ApiError, NoParams, QueryOf},
@@ -14,6 +14,7 @@ use crate::{
 
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
+    heartbeat: Heartbeat,
     _: QueryOf<NoParams>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
@@ -31,5 +32,5 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, Waiting::Dashboard, frames)
+    heartbeat.on(sockets).accept(upgrade, Waiting::Dashboard, frames)
 }

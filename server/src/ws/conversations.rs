@@ -7,7 +7,7 @@ use serde::Serialize;
 use wiber_api::role::UserRole;
 use wiber_client::{ConversationPage, ReadError};
 
-use super::{LiveState, Upgrade, json};
+use super::{LiveState, Upgrade, heartbeat::Heartbeat, json};
 use crate::{
     connections::Waiting,
     request::{
@@ -36,6 +36,7 @@ pub(super) enum Frame {
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     Extension(role): Extension<UserRole>,
+    heartbeat: Heartbeat,
     QueryOf(query): QueryOf<ConversationsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
@@ -52,5 +53,5 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, Waiting::Socket, frames)
+    heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
 }

@@ -13,11 +13,20 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use wiber_api::service::MessageView;
+use wiber_client::SubscribeStart;
 
-use super::{LiveState, Upgrade, json};
+use super::{
+    LiveState, Upgrade,
+    frame::{self, Gap},
+    heartbeat::Heartbeat,
+    json,
+    resume::{Item, Origin, Resumption},
+    shared_json,
+};
 use crate::{
     connections::Waiting,
-    messages::FollowEvent,
+    feeds::Encoding,
+    messages::message_view,
     request::{ApiError, PathOf},
 };
 
@@ -39,14 +48,13 @@ pub(super) enum Frame {
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     PathOf(convo): PathOf<String>,
+    heartbeat: Heartbeat,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
-    let events = gateway
-        .messages
-        .metered(upgrade.connection.clone())
-        .follow_new(&convo)?;
+    let messages = gateway.messages.metered(upgrade.connection.clone());
+    let resumption = Resumption::of_all(messages, convo, SubscribeStart::New, Origin::default());
+    let mut events = resumption.follow()?.boxed();
     let frames = stream! {
-        tokio::pin!(events);
         let mut is_new = true;
         let mut deadline = Some(Instant::now() + CONNECT_TIMEOUT);
         let mut reason = "no node answers".to_owned();
@@ -59,31 +67,38 @@ pub(super) async fn open(
                         yield json(&Frame::Error { detail: format!("Cannot follow the conversation: {reason}.") });
                         return;
                     }
-                    Err(_) => {
-                        yield json(&Frame::BrokerClosed);
-                        return;
-                    }
+                    Err(_) => break,
                 },
             };
-            match next {
-                Some(FollowEvent::Connected { .. }) => {
-                    deadline = None;
-                    if std::mem::take(&mut is_new) {
-                        yield json(&Frame::Connected);
+            let text = match next {
+                Some(Item::Record(record)) => shared_json(&record, Encoding::Line, |record| {
+                    Frame::Message { payload: message_view("MSG", record.line.clone()).into() }
+                }),
+                Some(Item::Other(other)) => match *other {
+                    frame::Frame::Connected { next_offset: Some(_), .. } => {
+                        deadline = None;
+                        if !std::mem::take(&mut is_new) {
+                            continue;
+                        }
+                        json(&Frame::Connected)
                     }
-                }
-                Some(FollowEvent::Message(payload)) => yield json(&Frame::Message { payload }),
-                Some(FollowEvent::Disconnected { detail }) => {
-                    reason = detail;
-                    deadline = deadline.or_else(|| Some(Instant::now() + RECONNECT_TIMEOUT));
-                }
+                    frame::Frame::Skipped(Gap { from: Some(from), to, .. }) => {
+                        let detail = format!("The messages {from} to {} were deleted before this socket got them.", to - 1);
+                        json(&Frame::Error { detail })
+                    }
+                    frame::Frame::Disconnected { detail } => {
+                        reason = detail;
+                        deadline = deadline.or_else(|| Some(Instant::now() + RECONNECT_TIMEOUT));
+                        continue;
+                    }
+                    _ => continue,
+                },
                 // The cluster was recreated, so the conversation is gone.
-                None => {
-                    yield json(&Frame::BrokerClosed);
-                    return;
-                }
-            }
+                None => break,
+            };
+            yield text;
         }
+        yield json(&Frame::BrokerClosed);
     };
-    sockets.accept(upgrade, Waiting::Socket, frames)
+    heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
 }

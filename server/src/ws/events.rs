@@ -3,37 +3,39 @@
 //! The id of an event is `<cluster>:from:<offset>:<log index>` for a topic, and `<cluster>:after:<Lamport time>` for a pattern. The event
 //! `connected` has one, too, so a client that has got no record yet misses none.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, pin::pin, sync::Arc};
 
 use axum::{
     Extension,
+    body::{Body, Bytes},
     extract::State,
     http::{StatusCode, request::Parts},
-    response::{
-        IntoResponse as _, Response,
-        sse::{Event, KeepAlive, Sse},
-    },
+    response::{IntoResponse as _, Response},
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
 use schemars::JsonSchema;
-use tokio::time::sleep;
-use wiber_client::{Consistency, SubscribeStart};
+use tokio::time::{Instant, sleep_until};
+use wiber_client::SubscribeStart;
 use wiber_protocol::line::check_key;
 
 use super::{
-    LiveState, json,
-    records::{Frame, check_keys, frame, start_of, subscription},
+    LiveState,
+    frame::Frame,
+    heartbeat::Heartbeat,
+    json, on_grid,
+    records::{check_keys, start_of, subscription},
+    resume::{CLUSTER_ID, Item, Origin, Resumption},
 };
 use crate::{
-    cluster::Cluster,
     connections::{Connection, Waiting},
-    messages::{CLUSTER_REPLACED, Messages},
+    feeds::Encoding,
+    messages::CLUSTER_REPLACED,
     reach::Grant,
     request::{ApiError, PathOf, QueryOf, from_params},
 };
 
 /// How long a browser waits before it connects again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_MS: u32 = 1_000;
 
 #[derive(JsonSchema)]
 pub(super) struct EventsQuery {
@@ -46,6 +48,10 @@ pub(super) struct EventsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
+    /// To resume: the `cluster` of the event `connected`. Another cluster sends `ended` and no record.
+    cluster: Option<String>,
+    /// To resume one topic: the last `log_index` that you got. If the topic has begun again since, you are told, and get it from offset 1.
+    log_index: Option<u64>,
     /// Only the records with this key. Needs a single topic.
     key: Option<String>,
     /// Only the records whose keys match this pattern, such as `acme.>`. Needs a single topic.
@@ -60,6 +66,8 @@ from_params!(EventsQuery {
     start: flag(),
     since: seconds(),
     after: number(),
+    cluster: text_that(CLUSTER_ID),
+    log_index: number(),
     key: checked(check_key),
     keys: checked(check_keys),
     ticket: checked(check_key),
@@ -69,51 +77,56 @@ pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     Extension(connection): Extension<Arc<Connection>>,
     PathOf(pattern): PathOf<String>,
+    Heartbeat { heartbeat }: Heartbeat,
     QueryOf(query): QueryOf<EventsQuery>,
     request: Parts,
 ) -> Result<Response, ApiError> {
     let mut start = start_of(query.from, query.start, query.since, query.after)?;
     let subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?;
-    let mut position = Position {
-        source: gateway.cluster,
-        messages: gateway.messages.clone(),
-        topic: pattern,
-        log_index: 0,
-        cluster: String::new(),
-        by_offset: true,
-    };
+    let mut origin = Origin::new(query.cluster, query.log_index)?;
     if let Some(id) = request.headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        (position.cluster, start, position.log_index) =
+        (start, origin) =
             id.to_str().ok().and_then(parse_id).ok_or_else(|| {
                 ApiError::invalid("`Last-Event-ID` must be the id of an event of this stream.")
             })?;
-    }
-    if position.is_replaced() {
-        return Err(ApiError::new(StatusCode::GONE, CLUSTER_REPLACED));
+        if origin.is_replaced(&gateway.messages) {
+            return Err(ApiError::new(StatusCode::GONE, CLUSTER_REPLACED));
+        }
     }
     let place = connection.wait_for(Waiting::Stream)?;
-    let messages = gateway.messages.metered(connection);
-    let follow = move |start| {
-        messages
-            .subscribe(&subscribe.clone().start(start))
-            .map(|events| events.map(frame).boxed())
+    let mut writer = Writer {
+        cluster: origin.cluster.clone().unwrap_or_default(),
+        by_offset: None,
     };
-    let mut frames = follow(start)?;
+    let messages = gateway.messages.metered(connection);
+    let mut items = Resumption {
+        messages,
+        pattern,
+        subscribe,
+        start,
+        origin,
+    }
+    .follow()?
+    .boxed();
+    let interval = sockets.ping_interval;
     let events = async_stream::stream! {
         let _place = place;
-        while let Some(mut frame) = frames.next().await {
-            if let Frame::Connected { next_offset, .. } = frame
-                && Box::pin(position.has_restarted(next_offset)).await
-                && let Ok(from_start) = follow(SubscribeStart::Beginning)
-            {
-                let detail = Some("the topic began at offset 1 again".to_owned());
-                (frames, frame) = (from_start, Frame::Skipped { from: None, to: 1, detail });
-            }
-            let Some(event) = position.event(&frame) else { break };
-            // The frame must not stay in memory while the client is slow.
-            drop(frame);
+        let mut beat = pin!(sleep_until(on_grid(Instant::now() + interval)));
+        loop {
+            let event = tokio::select! {
+                biased;
+                item = items.next() => match item {
+                    Some(item) => writer.event(item),
+                    None => break,
+                },
+                () = &mut beat => {
+                    beat.as_mut().reset(on_grid(Instant::now() + interval));
+                    if heartbeat { named(&Frame::Heartbeat, "") } else { Bytes::from(":\n\n") }
+                }
+            };
             yield event;
         }
+        yield writer.ended();
     };
     let revoked = request
         .extensions
@@ -121,111 +134,88 @@ pub(super) async fn open(
         .map(|grant| grant.revoked.clone())
         .unwrap_or_default();
     let events = events
-        .chain(stream::iter([named(&Frame::cluster_replaced())]))
         .take_until(revoked.cancelled_owned())
         .take_until(sockets.closing.cancelled_owned());
-    // Without the header, nginx would hold the events back.
-    Ok((
-        [("x-accel-buffering", "no")],
-        Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::default()),
-    )
-        .into_response())
+    let headers = [
+        ("content-type", "text/event-stream"),
+        ("cache-control", "no-cache"),
+        // Without this header, nginx would hold the events back.
+        ("x-accel-buffering", "no"),
+    ];
+    Ok((headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response())
 }
 
-fn parse_id(id: &str) -> Option<(String, SubscribeStart, u64)> {
-    match id.split(':').collect::<Vec<_>>()[..] {
-        [cluster, "from", offset, log_index] => Some((
-            cluster.to_owned(),
+fn parse_id(id: &str) -> Option<(SubscribeStart, Origin)> {
+    let (cluster, start, log_index) = match id.split(':').collect::<Vec<_>>()[..] {
+        [cluster, "from", offset, log_index] => (
+            cluster,
             SubscribeStart::From(offset.parse().ok()?),
             log_index.parse().ok()?,
-        )),
-        [cluster, "after", time] => Some((cluster.to_owned(), SubscribeStart::After(time.parse().ok()?), 0)),
-        _ => None,
-    }
+        ),
+        [cluster, "after", time] => (cluster, SubscribeStart::After(time.parse().ok()?), 0),
+        _ => return None,
+    };
+    let cluster = (!cluster.is_empty()).then(|| cluster.to_owned());
+    Some((start, Origin { cluster, log_index }))
 }
 
-fn named(frame: &Frame) -> Event {
+/// Returns a frame as an event of its name, with the further lines `fields`.
+fn named(frame: &Frame, fields: &str) -> Bytes {
     let data = serde_json::json!(frame);
-    Event::default()
-        .event(data["event"].as_str().unwrap_or_default())
-        .data(data.to_string())
+    let name = data["event"].as_str().unwrap_or_default();
+    format!("event: {name}\ndata: {data}\n{fields}\n").into()
 }
 
-/// Makes the ids of one stream.
-struct Position {
-    source: Cluster,
+/// Writes the events of one stream, with their ids.
+struct Writer {
     /// The id of the cluster. Empty while the gateway does not know it.
     cluster: String,
-    by_offset: bool,
-    messages: Messages,
-    topic: String,
-    /// A log index at which the topic of the offsets existed, or 0.
-    log_index: u64,
+    /// `None` before the event `connected`.
+    by_offset: Option<bool>,
 }
 
-impl Position {
-    /// Returns whether the topic's offsets have begun at 1 again. Waits until that and the cluster's id are known: the gateway may
-    /// reach a node before it has that node's status.
-    async fn has_restarted(&mut self, next_offset: Option<u64>) -> bool {
-        while self.source.id().is_none() {
-            sleep(RETRY / 10).await;
-        }
-        if self.is_replaced() || next_offset <= Some(1) {
-            return false;
-        }
-        let mut consistency = Consistency::Strong;
-        let created = loop {
-            if let Ok(client) = self.messages.running_client()
-                && let Ok(created) = client.created_index(&self.topic, consistency).await
-            {
-                break created;
+impl Writer {
+    fn event(&mut self, item: Item) -> Bytes {
+        let frame = match item {
+            // The streams that share a record have the same cluster and pattern, so they share its id, too.
+            Item::Record(record) => {
+                return record.encoded(Encoding::Event, |record| {
+                    let id = self.id(record.offset + 1, record.log_index, record.logical_time);
+                    format!("data: {}\n{id}\n", json(record).as_str()).into()
+                });
             }
-            // A subscription needs no majority.
-            consistency = Consistency::Local;
-            sleep(RETRY).await;
+            Item::Other(frame) => frame,
         };
-        let known = self.log_index;
-        self.log_index = known.max(created.unwrap_or(0));
-        known > 0 && created.map_or(consistency == Consistency::Strong, |created| created > known)
+        let Frame::Connected {
+            next_offset,
+            logical_time,
+            cluster,
+            log_index,
+            ..
+        } = &*frame
+        else {
+            return named(&frame, "");
+        };
+        (self.cluster, self.by_offset) = (cluster.clone().unwrap_or_default(), Some(next_offset.is_some()));
+        let id = self.id(
+            next_offset.unwrap_or(0),
+            log_index.unwrap_or(0),
+            logical_time.unwrap_or(0),
+        );
+        named(&frame, &format!("retry: {RETRY_MS}\n{id}"))
     }
 
-    /// Returns whether the stream began in another cluster.
-    fn is_replaced(&mut self) -> bool {
-        let Some(now) = self.source.id() else {
-            return false;
-        };
-        if self.cluster.is_empty() {
-            self.cluster.clone_from(&now);
-        }
-        self.cluster != now
+    /// Returns the last event. An `EventSource` needs an id of the old cluster, so that its next request gets 410 and it gives up.
+    fn ended(&self) -> Bytes {
+        let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
+        named(&Frame::cluster_replaced(), &id.unwrap_or_default())
     }
 
-    /// Returns `None` if the stream must end.
-    fn event(&mut self, frame: &Frame) -> Option<Event> {
-        let (event, offset, time) = match *frame {
-            Frame::Record { ref payload } => {
-                self.log_index = payload.log_index;
-                (
-                    Event::default().data(json(payload).as_str()),
-                    Some(payload.offset + 1),
-                    Some(payload.logical_time),
-                )
-            }
-            Frame::Connected { .. } if self.is_replaced() => return None,
-            Frame::Connected {
-                next_offset,
-                logical_time,
-                ..
-            } => {
-                self.by_offset = next_offset.is_some();
-                (named(frame).retry(RETRY), next_offset, logical_time)
-            }
-            _ => return Some(named(frame)),
-        };
-        Some(event.id(if self.by_offset {
-            format!("{}:from:{}:{}", self.cluster, offset?, self.log_index)
+    fn id(&self, next_offset: u64, log_index: u64, logical_time: u64) -> String {
+        if self.by_offset == Some(true) {
+            format!("id: {}:from:{next_offset}:{log_index}\n", self.cluster)
         } else {
-            format!("{}:after:{}", self.cluster, time?)
-        }))
+            format!("id: {}:after:{logical_time}\n", self.cluster)
+        }
     }
 }

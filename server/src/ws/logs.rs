@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::{task::spawn_blocking, time::sleep};
 use wiber_telemetry::log::{Line, colours_allowed};
 
-use super::{LiveState, Upgrade, json};
+use super::{LiveState, Upgrade, heartbeat::Heartbeat, json};
 use crate::{
     connections::Waiting,
     request::{ApiError, PathOf, QueryOf, from_params},
@@ -86,6 +86,7 @@ impl LogsQuery {
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     PathOf(id): PathOf<String>,
+    heartbeat: Heartbeat,
     QueryOf(query): QueryOf<LogsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
@@ -154,7 +155,7 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, Waiting::Dashboard, frames)
+    heartbeat.on(sockets).accept(upgrade, Waiting::Dashboard, frames)
 }
 
 /// Converts a line of `--log-format json` to text. Returns other lines unchanged.

@@ -30,7 +30,12 @@ use self::{
     running::{About, Running},
     seat::Seat,
 };
-use super::{Sockets, json, pump::Input, records::Frame};
+use super::{
+    Sockets,
+    frame::{Frame, Gap},
+    json,
+    pump::Input,
+};
 use crate::{
     connections::Connection,
     messages::{CHANGE_TIMEOUT, Messages},
@@ -204,13 +209,15 @@ impl Socket {
                 next_offset: None,
                 logical_time: None,
                 group: Some(self.shared.group.clone()),
+                cluster: self.shared.messages.cluster_id(),
+                log_index: None,
             },
             MemberEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
-            MemberEvent::Skipped { first, last } => Frame::Skipped {
+            MemberEvent::Skipped { first, last } => Frame::Skipped(Gap {
                 from: Some(first),
                 to: last.saturating_add(1),
                 detail: None,
-            },
+            }),
             MemberEvent::Disconnected { reason } => {
                 // The connection to the node was lost, so the group redelivers all records that the client has not
                 // acknowledged.

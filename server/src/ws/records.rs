@@ -10,18 +10,22 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
-use serde::Serialize;
-use wiber_api::role::UserRole;
-use wiber_client::{
-    Detailed, GroupOptions, RecordDetails, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
-};
+use wiber_api::{role::UserRole, service::ServiceError};
+use wiber_client::{GroupOptions, Subscribe, SubscribeStart};
 use wiber_protocol::line::{Keys, LineError, MAX_ORDER_MS, check_group, check_key, check_name};
 
-use super::{LiveState, Upgrade, json, member};
+use super::{
+    LiveState, Upgrade,
+    frame::Frame,
+    heartbeat::Heartbeat,
+    json, member,
+    resume::{CLUSTER_ID, Item, Origin, Resumption},
+    shared_json,
+};
 use crate::{
-    batch_message::StoredResult,
     connections::Waiting,
-    messages::{CLUSTER_REPLACED, Messages},
+    feeds::Encoding,
+    messages::Messages,
     request::{ApiError, IsRoutine, PathOf, QueryOf, from_params},
     worker,
 };
@@ -44,6 +48,10 @@ pub(super) struct RecordsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
+    /// To resume: the `cluster` of the event `connected`. Another cluster sends `ended` and no record.
+    cluster: Option<String>,
+    /// To resume one topic: the last `log_index` that you got. If the topic has begun again since, you are told, and get it from offset 1.
+    log_index: Option<u64>,
     /// Sorts the records by publish time. The node holds each record back for up to this many milliseconds, so that
     /// earlier ones can still arrive.
     #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
@@ -74,6 +82,9 @@ pub(super) struct RecordsQuery {
     /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
     #[schemars(with = "Option<bool>")]
     steps: bool,
+    /// Stands for the token, see `POST /api/events/{pattern}/ticket`. Excludes `group`.
+    #[expect(dead_code, reason = "the access control reads it")]
+    ticket: Option<String>,
 }
 
 from_params!(RecordsQuery {
@@ -81,6 +92,8 @@ from_params!(RecordsQuery {
     start: flag(),
     since: seconds(),
     after: number(),
+    cluster: text_that(CLUSTER_ID),
+    log_index: number(),
     order: number_in(1..=MAX_ORDER_MS.try_into().unwrap_or(u64::MAX)),
     table: flag(),
     key: checked(check_key),
@@ -94,6 +107,7 @@ from_params!(RecordsQuery {
     worker_version: checked(check_name),
     worker_host: checked(check_name),
     steps: flag(),
+    ticket: checked(check_key),
 });
 
 pub(super) fn start_of(
@@ -115,12 +129,12 @@ pub(super) fn start_of(
     })
 }
 
-pub(super) fn check_keys(pattern: &str) -> Result<(), LineError> {
+pub(crate) fn check_keys(pattern: &str) -> Result<(), LineError> {
     Keys::matching(pattern).map(drop)
 }
 
 /// Returns a subscription to `pattern`, limited by the parameters `key` and `keys`.
-pub(super) fn subscription(
+pub(crate) fn subscription(
     pattern: &str,
     key: Option<&str>,
     keys: Option<&str>,
@@ -188,6 +202,11 @@ impl RecordsQuery {
             }
             return Ok(None);
         };
+        if self.log_index.is_some() {
+            return Err(ApiError::invalid(
+                "`group` excludes `log_index`: the group keeps its own position.",
+            ));
+        }
         if self.order.is_some() {
             return Err(ApiError::invalid("`group` and `order` exclude each other."));
         }
@@ -216,88 +235,11 @@ impl RecordsQuery {
     }
 }
 
-/// A frame of a socket that delivers records.
-#[derive(Serialize, JsonSchema)]
-#[serde(tag = "event", rename_all = "snake_case")]
-#[schemars(rename = "RecordFrame")]
-pub(super) enum Frame {
-    /// The gateway is connected to a node. For a single topic, delivery continues at `next_offset`. For a pattern, it
-    /// continues after the Lamport time `logical_time`.
-    Connected {
-        node: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        next_offset: Option<u64>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        logical_time: Option<u64>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        group: Option<String>,
-    },
-    Record {
-        payload: Box<RecordDetails>,
-    },
-    /// With `table`: the table is complete, and all further records are changes.
-    Live,
-    /// The browser reads too slowly and is this many records behind. It will still receive all of them.
-    Lagging {
-        records: u64,
-    },
-    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a
-    /// pattern, both are Lamport times.
-    Skipped {
-        from: Option<u64>,
-        to: u64,
-        /// Present if the topic began at offset 1 again. Then earlier offsets are invalid.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        detail: Option<String>,
-    },
-    /// The gateway is connected to no node. It reconnects on its own.
-    Disconnected {
-        detail: String,
-    },
-    /// The browser's acknowledgement is stored.
-    Acked {
-        offset: u64,
-        /// The stored results of a finish.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        messages: Option<Vec<StoredResult>>,
-    },
-    /// The record's deadline has started again.
-    Extended {
-        offset: u64,
-        ack_timeout_ms: u64,
-    },
-    /// The record is delivered again after the delay, and this attempt does not count.
-    Deferred {
-        offset: u64,
-    },
-    /// The record becomes a dead letter.
-    Rejected {
-        offset: u64,
-    },
-    /// The nack was sent to the group, which will redeliver the record.
-    Nacked {
-        offset: u64,
-    },
-    /// The member gets no further records, and keeps those that it has.
-    Draining,
-    /// A command from the browser is invalid or has failed.
-    Error {
-        detail: String,
-        /// As in the errors of the HTTP API, for example `receipt_expired`, or `cancelled` for a cancelled job.
-        code: &'static str,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        offset: Option<u64>,
-    },
-    /// The consumer group was deleted or cannot be joined, or the cluster was replaced. This is the last frame.
-    Ended {
-        detail: String,
-    },
-}
-
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
     PathOf(pattern): PathOf<String>,
     Extension(role): Extension<UserRole>,
+    heartbeat: Heartbeat,
     QueryOf(mut query): QueryOf<RecordsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
@@ -312,10 +254,22 @@ pub(super) async fn open(
         query.worker_host.clone(),
         query.steps,
     )?;
+    let (sockets, origin) = (
+        heartbeat.on(sockets),
+        Origin::new(query.cluster.take(), query.log_index)?,
+    );
+    let ended = stream::once(async { json(&Frame::cluster_replaced()) });
     if role < UserRole::Operate {
         query.keep_group_settings(&messages, &pattern).await?;
     }
     if let Some((group, options)) = query.membership()? {
+        // Joining would create the group, so the cluster must be known before.
+        if let Some(id) = &origin.cluster {
+            let unknown = || ServiceError::Unavailable("No node has named its cluster yet.".to_owned());
+            if !messages.is_of_cluster(id).ok_or_else(unknown)? {
+                return sockets.accept(upgrade, Waiting::Socket, ended);
+            }
+        }
         let options = if role < UserRole::Operate {
             options.set_once()
         } else {
@@ -333,52 +287,25 @@ pub(super) async fn open(
         response.extensions_mut().insert(IsRoutine(is_routine));
         return Ok(response);
     }
-    let mut subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?.start(start);
+    let mut subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?;
     if let Some(hold_ms) = query.order {
         subscribe = subscribe.order(Duration::from_millis(hold_ms));
     }
     if query.table {
         subscribe = subscribe.table();
     }
-    let events = messages.subscribe(&subscribe)?;
-    let frames = events.map(frame).chain(stream::iter([Frame::cluster_replaced()]));
-    sockets.accept(upgrade, Waiting::Socket, frames.map(|frame| json(&frame)))
-}
-
-impl Frame {
-    pub(super) fn cluster_replaced() -> Self {
-        Self::Ended {
-            detail: CLUSTER_REPLACED.to_owned(),
-        }
-    }
-}
-
-pub(super) fn frame((event, restart): (Detailed<SubscriptionEvent>, Option<Restart>)) -> Frame {
-    let event = match event {
-        Detailed::Record(payload) => return Frame::Record { payload },
-        Detailed::Live => return Frame::Live,
-        Detailed::Other(event) => event,
+    let resumption = Resumption {
+        messages,
+        pattern,
+        subscribe,
+        start,
+        origin,
     };
-    match event {
-        SubscriptionEvent::Connected { node, next_offset } => Frame::Connected {
-            node,
-            next_offset: Some(next_offset),
-            logical_time: None,
-            group: None,
-        },
-        SubscriptionEvent::ConnectedAfter { node, logical_time } => Frame::Connected {
-            node,
-            next_offset: None,
-            logical_time: Some(logical_time),
-            group: None,
-        },
-        SubscriptionEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
-        SubscriptionEvent::Lagging { records } => Frame::Lagging { records },
-        SubscriptionEvent::Skipped { from, to } => Frame::Skipped {
-            from,
-            to,
-            detail: restart.map(|restart| restart.to_string()),
-        },
-        SubscriptionEvent::Disconnected { reason } => Frame::Disconnected { detail: reason },
-    }
+    let frames = resumption.follow()?.map(|item| match item {
+        Item::Record(record) => shared_json(&record, Encoding::Frame, |record| Frame::Record {
+            payload: record.clone().into(),
+        }),
+        Item::Other(frame) => json(&frame),
+    });
+    sockets.accept(upgrade, Waiting::Socket, frames.chain(ended))
 }

@@ -46,7 +46,7 @@ fn a_topic_is_delivered_from_any_offset_and_resumed_without_gap_or_repeat() {
     let home = with_records("t", 3);
     let mut first = Socket::open(home.port, "/live/records/t?start=true");
     assert_eq!(
-        first.text(),
+        first.greeting(),
         r#"{"event":"connected","node":"n1","next_offset":1}"#
     );
     expect_record(&mut first, 1, "1");
@@ -68,7 +68,10 @@ fn a_topic_is_delivered_from_any_offset_and_resumed_without_gap_or_repeat() {
     publish(&home, "t", "6");
     expect_record(&mut resumed, 6, "6");
     let mut new = Socket::open(home.port, "/live/records/t");
-    assert_eq!(new.text(), r#"{"event":"connected","node":"n1","next_offset":7}"#);
+    assert_eq!(
+        new.greeting(),
+        r#"{"event":"connected","node":"n1","next_offset":7}"#
+    );
 }
 
 #[test]
@@ -79,7 +82,7 @@ fn a_pattern_delivers_in_log_order_and_resumes_after_a_lamport_time() {
     }
     let mut all = Socket::open(home.port, "/live/records/orders.*?start=true");
     assert_eq!(
-        all.text(),
+        all.greeting(),
         r#"{"event":"connected","node":"n1","logical_time":0}"#
     );
     let times = ["orders.eu", "orders.us", "orders.eu"].map(|topic| {
@@ -156,7 +159,7 @@ fn deleted_records_are_reported() {
     let mut socket = Socket::open(home.port, "/live/records/t?from=2");
     assert_eq!(socket.text(), r#"{"event":"skipped","from":2,"to":4}"#);
     assert_eq!(
-        socket.text(),
+        socket.greeting(),
         r#"{"event":"connected","node":"n1","next_offset":4}"#
     );
     expect_record(&mut socket, 4, "4");
@@ -224,7 +227,10 @@ const MEMBER: &str = "/live/records/t?group=g&start=true&max_in_flight=2";
 
 fn join(home: &Home) -> Socket {
     let mut member = Socket::open(home.port, MEMBER);
-    assert_eq!(member.text(), r#"{"event":"connected","node":"n1","group":"g"}"#);
+    assert_eq!(
+        member.greeting(),
+        r#"{"event":"connected","node":"n1","group":"g"}"#
+    );
     member
 }
 

@@ -7,6 +7,7 @@ mod listening;
 mod login;
 mod other_machine;
 mod roles;
+mod tickets;
 mod tokens;
 
 use std::{fs, process::Command};

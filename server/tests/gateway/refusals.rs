@@ -135,7 +135,7 @@ fn unknown_parameters_are_rejected_except_on_the_older_paths() {
     assert_eq!(home.get("/dm/t/history?form=1").text(), "[]");
     for (path, known) in [
         ("/api/history/t", "count"),
-        ("/live/topic/t", "from"),
+        ("/live/topic/t", "from`, `cluster` or `log_index"),
         ("/api/groups", "pattern"),
     ] {
         let why = home.get(&format!("{path}?form=1")).refusal(422);

@@ -88,6 +88,13 @@ impl Socket {
         }
     }
 
+    /// Returns the next text without its last keys `cluster` and `log_index`, which differ from run to run.
+    pub(crate) fn greeting(&mut self) -> String {
+        let text = self.text();
+        let (before, _) = text.split_once(r#","cluster":""#).expect(&text);
+        format!("{before}}}")
+    }
+
     pub(crate) fn json(&mut self) -> Value {
         serde_json::from_str(&self.text()).unwrap()
     }

@@ -80,7 +80,7 @@ fn a_topic_is_followed_from_an_offset_without_gap_or_repeat() {
         home.post("/dm/talk", &format!(r#"{{"message":"{number}"}}"#));
     }
     let mut last = Socket::open(home.port, "/live/topic/talk");
-    assert_eq!(last.text(), r#"{"event":"connected","next_offset":11}"#);
+    assert_eq!(last.greeting(), r#"{"event":"connected","next_offset":11}"#);
     for offset in 11..=60 {
         let frame = last.json();
         assert_eq!(
@@ -89,7 +89,7 @@ fn a_topic_is_followed_from_an_offset_without_gap_or_repeat() {
         );
     }
     let mut resumed = Socket::open(home.port, "/live/topic/talk?from=59");
-    assert_eq!(resumed.text(), r#"{"event":"connected","next_offset":59}"#);
+    assert_eq!(resumed.greeting(), r#"{"event":"connected","next_offset":59}"#);
     home.post("/dm/talk", r#"{"message":"61"}"#);
     for (offset, text) in [(59, "59"), (60, "60"), (61, "61")] {
         let frame = resumed.json();
@@ -100,7 +100,7 @@ fn a_topic_is_followed_from_an_offset_without_gap_or_repeat() {
     }
     assert_eq!(last.json()["payload"]["offset"], 61);
     let mut beyond = Socket::open(home.port, "/live/topic/talk?from=900");
-    assert_eq!(beyond.text(), r#"{"event":"connected","next_offset":62}"#);
+    assert_eq!(beyond.greeting(), r#"{"event":"connected","next_offset":62}"#);
     for path in ["/live/topic/two%20words", "/live/topic/talk?from=x"] {
         assert_eq!(crate::socket::upgrade(home.port, path, &[]).0, 422, "{path}");
     }
@@ -113,7 +113,7 @@ fn sockets_close_when_the_cluster_is_recreated() {
         home.post("/dm/talk", &format!(r#"{{"message":"{number}"}}"#));
     }
     let mut topic = Socket::open(home.port, "/live/topic/talk?from=4");
-    assert_eq!(topic.text(), r#"{"event":"connected","next_offset":4}"#);
+    assert_eq!(topic.greeting(), r#"{"event":"connected","next_offset":4}"#);
     let mut talk = Socket::open(home.port, "/ws/talk");
     assert_eq!(talk.text(), r#"{"event":"connected"}"#);
     let mut records = Socket::open(home.port, "/live/records/talk");
@@ -130,7 +130,7 @@ fn sockets_close_when_the_cluster_is_recreated() {
     assert_eq!(talk.text(), r#"{"event":"broker_closed"}"#);
     assert_eq!(talk.close_code(), 1000);
     let mut again = Socket::open(home.port, "/live/topic/talk?from=4");
-    assert_eq!(again.text(), r#"{"event":"connected","next_offset":1}"#);
+    assert_eq!(again.greeting(), r#"{"event":"connected","next_offset":1}"#);
 }
 
 #[test]

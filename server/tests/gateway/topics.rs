@@ -174,8 +174,8 @@ fn sockets_and_histories_cross_the_gaps_of_a_table() {
     let mut page = Socket::open(home.port, "/live/topic/t");
     assert_eq!(next_payload(&mut page)["offset"], 1);
     assert_eq!(
-        page.json_where(|frame| frame["event"] != "disconnected"),
-        json!({"event": "connected", "next_offset": 100})
+        page.json_where(|frame| frame["event"] != "disconnected")["next_offset"],
+        100
     );
     assert_eq!(next_payload(&mut page)["offset"], 100);
 

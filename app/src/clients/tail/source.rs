@@ -1,7 +1,7 @@
 //! Gets the messages of a tail. Runs only in the browser, and only while the page is visible.
 
 use futures_util::StreamExt as _;
-use gloo_net::websocket::{Message, futures::WebSocket};
+use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::prelude::*;
 use serde::Deserialize;
@@ -91,14 +91,14 @@ impl Tail {
     }
 
     async fn of_topics(self, pattern: &str) -> String {
-        let socket = socket_url(&format!("/live/records/{}", encoded(pattern)))
+        let socket = socket_url(&format!("/live/records/{}?heartbeat=true", encoded(pattern)))
             .and_then(|url| WebSocket::open(&url).ok());
         let (mut frames, mut end) = (
-            futures_util::stream::iter(socket).flatten(),
+            futures_util::stream::iter(socket).flat_map(crate::reconnect::texts),
             "The connection has ended.".to_owned(),
         );
         for _ in 0..MAX_FRAMES {
-            let Some(Ok(Message::Text(text))) = frames.next().await else {
+            let Some(text) = frames.next().await else {
                 return end;
             };
             match serde_json::from_str(&text) {

@@ -13,6 +13,13 @@ pub(super) enum Denied {
     NoToken,
     #[error("This token is not valid. It may be incomplete, or it was replaced, or its session has ended.")]
     InvalidToken,
+    #[error(
+        "This ticket is not valid here. Use it with the topic and the `key` or `keys` that it was made for, or get a \
+         new one: a ticket expires after an hour."
+    )]
+    InvalidTicket,
+    #[error("A ticket only reads, with the parameters {}. Anything else needs a token.", .0.join(", "))]
+    BeyondTicket(&'static [&'static str]),
     #[error("The role {} may not do this. Use a token of the role {}.", role.name(), needed.name())]
     Role { role: UserRole, needed: UserRole },
     #[error("The request has no Host header.")]
@@ -42,7 +49,7 @@ pub(super) enum Denied {
 impl Denied {
     pub(super) fn status(&self) -> StatusCode {
         match self {
-            Self::NoToken | Self::InvalidToken => StatusCode::UNAUTHORIZED,
+            Self::NoToken | Self::InvalidToken | Self::InvalidTicket => StatusCode::UNAUTHORIZED,
             _ => StatusCode::FORBIDDEN,
         }
     }

@@ -1,4 +1,5 @@
-//! An `EventSource` can send no header, and a token must not stand in a URL. A ticket opens only one stream of events, for an hour.
+//! A ticket lets a page without a token read one topic or pattern, on an event stream or a WebSocket. It is signed with the token
+//! of its maker's role, so replacing that token revokes it.
 
 use std::{
     sync::Arc,
@@ -7,33 +8,97 @@ use std::{
 
 use axum::{
     Extension, Json,
-    extract::{FromRequestParts as _, MatchedPath, Request, State},
+    extract::{FromRequest, FromRequestParts as _, MatchedPath, Request, State},
     http::StatusCode,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::role::UserRole;
+use wiber_protocol::{line::check_key, pattern::Pattern};
 
+use super::{Denied, login::field};
 use crate::{
-    openapi::{Routes, Section},
+    http::body::RawBody,
+    openapi::{Describe, Operation, Routes, Section},
     reach::{Grant, Keyring},
-    request::{ApiError, PathOf},
-    ws::EVENTS_PATH,
+    request::{ApiError, PathOf, QueryOf, from_params},
+    ws::{EVENTS_PATH, RECORDS_PATH, check_keys, subscription},
 };
 
 const LIFETIME: Duration = Duration::from_hours(1);
 
+/// The parameters that a request with a ticket may have. None of them joins a group, and only members send commands.
+const READING: [&str; 12] = [
+    "ticket",
+    "from",
+    "start",
+    "since",
+    "after",
+    "cluster",
+    "log_index",
+    "key",
+    "keys",
+    "table",
+    "order",
+    "heartbeat",
+];
+
+#[derive(Default, JsonSchema)]
+struct Filter {
+    /// The ticket is valid only together with this `key`. Needs a single topic.
+    key: Option<String>,
+    /// The ticket is valid only together with this `keys`. Needs a single topic.
+    keys: Option<String>,
+}
+
+from_params!(Filter {
+    key: checked(check_key),
+    keys: checked(check_keys),
+});
+
+impl Filter {
+    /// The first form is that of released gateways. It begins with a digit, so it never equals the second.
+    fn signed_text(&self, end_s: u64, pattern: &str) -> String {
+        match (&self.key, &self.keys) {
+            (None, None) => format!("{end_s} {pattern}"),
+            (key, keys) => serde_json::json!([end_s, pattern, key, keys]).to_string(),
+        }
+    }
+}
+
+/// Refuses a body, whose sender would believe that it limits the ticket.
+struct NoBody;
+
+impl<S: Send + Sync> FromRequest<S> for NoBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        match RawBody::from_request(request, state).await?.0.trim_ascii() {
+            b"" | b"{}" | b"null" => Ok(Self),
+            _ => Err(ApiError::invalid(
+                "This request takes no body. Put `key` or `keys` into the query.",
+            )),
+        }
+    }
+}
+
+impl Describe for NoBody {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.errors(&[422]);
+    }
+}
+
 /// The permission to follow one topic or pattern.
 #[derive(Serialize, JsonSchema)]
 struct Ticket {
-    /// The value for the parameter `ticket`. It opens the stream for an hour.
+    /// The value for the parameter `ticket`. It opens streams and WebSockets for an hour.
     ticket: String,
 }
 
 pub(in crate::http) fn routes<S>(keyring: Arc<Keyring>) -> Routes<S> {
     Routes::new(Section::Messages)
         .for_publish("POST /api/events/{pattern}/ticket", make)
-        .summary("make_ticket", "Make a ticket for an EventSource")
+        .summary("make_ticket", "Make a ticket for an EventSource or a WebSocket")
         .function(None)
         .with_state(keyring)
 }
@@ -46,37 +111,66 @@ async fn make(
     State(keyring): State<Arc<Keyring>>,
     Extension(role): Extension<UserRole>,
     PathOf(pattern): PathOf<String>,
+    QueryOf(filter): QueryOf<Filter>,
+    _: NoBody,
 ) -> Result<Json<Ticket>, ApiError> {
     wiber_protocol::line::check_pattern(&pattern)?;
+    subscription(&pattern, filter.key.as_deref(), filter.keys.as_deref())?;
+    let is_topic = Pattern::new(&pattern).is_ok_and(|pattern| pattern.is_literal());
+    if !is_topic && (filter.key.is_some() || filter.keys.is_some()) {
+        return Err(ApiError::invalid(
+            "`key` and `keys` need a single topic, not a pattern.",
+        ));
+    }
     let end_s = now_s() + LIFETIME.as_secs();
-    let (signature, _) = keyring.sign(role, &format!("{end_s} {pattern}")).ok_or_else(|| {
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "This gateway has no token for your role.",
-        )
-    })?;
+    let (signature, _) = keyring
+        .sign(role, &filter.signed_text(end_s, &pattern))
+        .ok_or_else(|| {
+            ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "This gateway has no token for your role.",
+            )
+        })?;
     Ok(Json(Ticket {
         ticket: format!("{end_s}.{signature}"),
     }))
 }
 
-/// Returns what the ticket of a request permits.
-pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Grant> {
+/// Returns what the ticket of a request permits, or `None` if the request has no ticket or its route takes none.
+pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Result<Grant, Denied>> {
     request
         .extensions()
         .get::<MatchedPath>()
-        .filter(|route| route.as_str() == EVENTS_PATH)?;
-    let ticket = super::login::field(request.uri().query()?.as_bytes(), "ticket")?;
-    let (end_s, sent) = ticket
-        .split_once('.')
-        .filter(|(end_s, _)| end_s.parse().is_ok_and(|end_s: u64| end_s > now_s()))?;
+        .filter(|route| [EVENTS_PATH, RECORDS_PATH].contains(&route.as_str()))?;
+    let ticket = field(request.uri().query()?.as_bytes(), "ticket")?;
     let (mut head, ()) = Request::new(()).into_parts();
     head.extensions = request.extensions().clone();
     let PathOf::<String>(pattern) = PathOf::from_request_parts(&mut head, &()).await.ok()?;
+    let query = request.uri().query()?.as_bytes();
+    if url::form_urlencoded::parse(query).any(|(name, _)| !READING.contains(&&*name)) {
+        return Some(Err(Denied::BeyondTicket(&READING)));
+    }
+    // The routes refuse a parameter that is given twice, so they apply these values.
+    let asked = Filter {
+        key: field(query, "key"),
+        keys: field(query, "keys"),
+    };
+    // The holder of a ticket for all keys may choose a filter.
+    let grant = [asked, Filter::default()]
+        .iter()
+        .find_map(|filter| verify(keyring, &ticket, &pattern, filter));
+    Some(grant.ok_or(Denied::InvalidTicket))
+}
+
+fn verify(keyring: &Keyring, ticket: &str, pattern: &str, filter: &Filter) -> Option<Grant> {
+    let (end_s, sent) = ticket.split_once('.')?;
+    let text = filter.signed_text(end_s.parse().ok().filter(|end_s| *end_s > now_s())?, pattern);
     // `blake3::Hash` compares in constant time.
     let sent = blake3::Hash::from_hex(sent).ok()?;
-    UserRole::ALL
+    let (_, mut grant) = UserRole::ALL
         .into_iter()
-        .filter_map(|role| keyring.sign(role, &format!("{end_s} {pattern}")))
-        .find_map(|(signature, grant)| (signature == sent).then_some(grant))
+        .filter_map(|role| keyring.sign(role, &text))
+        .find(|(signature, _)| *signature == sent)?;
+    grant.role = grant.role.min(UserRole::Publish);
+    Some(grant)
 }

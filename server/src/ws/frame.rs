@@ -1,0 +1,132 @@
+//! The frames of `/live/records`, which are also the events of a stream.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_client::{RecordDetails, SubscriptionEvent};
+
+use crate::{batch_message::StoredResult, feeds::Notice, messages::CLUSTER_REPLACED};
+
+/// A frame of a socket that delivers records.
+#[derive(Serialize, JsonSchema)]
+#[serde(tag = "event", rename_all = "snake_case")]
+#[schemars(rename = "RecordFrame")]
+pub(super) enum Frame {
+    /// The gateway is connected to a node. For a single topic, delivery continues at `next_offset`. For a pattern, it
+    /// continues after the Lamport time `logical_time`.
+    Connected {
+        node: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        next_offset: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        logical_time: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group: Option<String>,
+        /// The id of the cluster, for resuming.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        cluster: Option<String>,
+        /// For resuming a single topic, until a record brings its own.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        log_index: Option<u64>,
+    },
+    Record {
+        payload: Box<RecordDetails>,
+    },
+    /// With `table`: the table is complete, and all further records are changes.
+    Live,
+    /// The browser reads too slowly and is this many records behind. It will still receive all of them.
+    Lagging {
+        records: u64,
+    },
+    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a
+    /// pattern, both are Lamport times.
+    Skipped(Gap),
+    /// With `heartbeat`: the link to the gateway works.
+    Heartbeat,
+    /// The gateway is connected to no node. It reconnects on its own.
+    Disconnected {
+        detail: String,
+    },
+    /// The browser's acknowledgement is stored.
+    Acked {
+        offset: u64,
+        /// The stored results of a finish.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        messages: Option<Vec<StoredResult>>,
+    },
+    /// The record's deadline has started again.
+    Extended {
+        offset: u64,
+        ack_timeout_ms: u64,
+    },
+    /// The record is delivered again after the delay, and this attempt does not count.
+    Deferred {
+        offset: u64,
+    },
+    /// The record becomes a dead letter.
+    Rejected {
+        offset: u64,
+    },
+    /// The nack was sent to the group, which will redeliver the record.
+    Nacked {
+        offset: u64,
+    },
+    /// The member gets no further records, and keeps those that it has.
+    Draining,
+    /// A command from the browser is invalid or has failed.
+    Error {
+        detail: String,
+        /// As in the errors of the HTTP API, for example `receipt_expired`, or `cancelled` for a cancelled job.
+        code: &'static str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        offset: Option<u64>,
+    },
+    /// The consumer group was deleted or cannot be joined, or the cluster was replaced. This is the last frame.
+    Ended {
+        detail: String,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "SkippedRecords")]
+pub(super) struct Gap {
+    pub from: Option<u64>,
+    pub to: u64,
+    /// Present if the topic began at offset 1 again. Then earlier offsets are invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+impl Frame {
+    pub(super) fn cluster_replaced() -> Self {
+        Self::Ended {
+            detail: CLUSTER_REPLACED.to_owned(),
+        }
+    }
+}
+
+impl From<Notice> for Frame {
+    fn from(Notice { event, restart }: Notice) -> Self {
+        let connected = |node, next_offset, logical_time| Self::Connected {
+            node,
+            next_offset,
+            logical_time,
+            group: None,
+            cluster: None,
+            log_index: None,
+        };
+        match event {
+            SubscriptionEvent::Connected { node, next_offset } => connected(node, Some(next_offset), None),
+            SubscriptionEvent::ConnectedAfter { node, logical_time } => {
+                connected(node, None, Some(logical_time))
+            }
+            SubscriptionEvent::Record(_) => unreachable!("a notice is no record"),
+            SubscriptionEvent::Lagging { records } => Self::Lagging { records },
+            SubscriptionEvent::Skipped { from, to } => Self::Skipped(Gap {
+                from,
+                to,
+                detail: restart.map(|restart| restart.to_string()),
+            }),
+            SubscriptionEvent::Disconnected { reason } => Self::Disconnected { detail: reason },
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Checks that the position of a returning client still names the same records.
+//!
+//! Offsets begin at 1 again in a new cluster, and can do so in a deleted topic. So a client brings the id of its cluster, and the
+//! index of a log entry at which its topic had those offsets. The topic has begun again if it was created after that entry.
+
+use std::{sync::Arc, time::Duration};
+
+use async_stream::stream;
+use futures_util::{Stream, StreamExt as _};
+use tokio::time::sleep;
+use wiber_client::{
+    LineError, Restart, Subscribe, SubscribeStart,
+    tails::{EndError, TopicEnd},
+};
+use wiber_protocol::line::OriginLine;
+
+use super::frame::{Frame, Gap};
+use crate::{
+    feeds::{Event, Reader, Record},
+    messages::Messages,
+    request::{ApiError, TextRule},
+};
+
+/// The wait before the gateway asks the nodes about a topic again.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) const CLUSTER_ID: TextRule = ("the id from the event `connected`", |id| {
+    !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+});
+
+/// What a client's position refers to.
+#[derive(Clone, Default)]
+pub(super) struct Origin {
+    pub cluster: Option<String>,
+    /// A log index at which the topic had the client's offsets. 0 if the client has not seen the topic.
+    pub log_index: u64,
+}
+
+impl Origin {
+    /// Takes the parameters `cluster` and `log_index`.
+    pub(super) fn new(cluster: Option<String>, log_index: Option<u64>) -> Result<Self, ApiError> {
+        if cluster.is_none() && log_index.is_some() {
+            return Err(ApiError::invalid(
+                "`log_index` needs the `cluster` of the frame `connected`.",
+            ));
+        }
+        Ok(Self {
+            cluster,
+            log_index: log_index.unwrap_or(0),
+        })
+    }
+
+    /// Returns whether the nodes are known to belong to another cluster.
+    pub(super) fn is_replaced(&self, messages: &Messages) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|id| messages.is_of_cluster(id) == Some(false))
+    }
+
+    fn has_restarted(&self, now: OriginLine) -> bool {
+        // A node that is behind may only lack the topic so far.
+        let is_forgotten = now.applied_index >= self.log_index;
+        self.log_index > 0
+            && now
+                .created_index
+                .map_or(is_forgotten, |created| created > self.log_index)
+    }
+}
+
+pub(super) enum Item {
+    Record(Arc<Record>),
+    /// Never a record.
+    Other(Box<Frame>),
+}
+
+/// A client's subscription, and where it begins.
+pub(super) struct Resumption {
+    pub messages: Messages,
+    pub pattern: String,
+    pub subscribe: Subscribe,
+    pub start: SubscribeStart,
+    pub origin: Origin,
+}
+
+impl Resumption {
+    /// Returns all records of `pattern`, without a filter.
+    pub(super) fn of_all(messages: Messages, pattern: String, start: SubscribeStart, origin: Origin) -> Self {
+        Self {
+            messages,
+            subscribe: Subscribe::new(&pattern),
+            pattern,
+            start,
+            origin,
+        }
+    }
+
+    /// Returns the records and notices. They end only in another cluster than the client's.
+    pub(super) fn follow(mut self) -> Result<impl Stream<Item = Item> + Send, LineError> {
+        let mut reader = self.reader()?;
+        Ok(stream! {
+            let mut is_checked = false;
+            while let Some(event) = reader.next().await {
+                let frame = match event {
+                    Event::Record(record) => {
+                        self.origin.log_index = self.origin.log_index.max(record.log_index);
+                        yield Item::Record(record);
+                        continue;
+                    }
+                    Event::Live => Box::new(Frame::Live),
+                    Event::Notice(notice) => Box::new(Frame::from(*notice)),
+                };
+                // Notices are rare, so their future takes no room in an idle socket.
+                let Some(frames) = Box::pin(self.review(frame, &mut reader, &mut is_checked)).await else { return };
+                for frame in frames.into_iter().map(Box::new) {
+                    yield Item::Other(frame);
+                }
+            }
+        })
+    }
+
+    fn reader(&self) -> Result<Reader, LineError> {
+        self.messages.reader(&self.subscribe.clone().start(self.start))
+    }
+
+    /// Returns the frames to send for `frame`, or `None` in another cluster. Once `is_checked`, the reader notices restarts itself.
+    async fn review(
+        &mut self,
+        mut frame: Box<Frame>,
+        reader: &mut Reader,
+        is_checked: &mut bool,
+    ) -> Option<Vec<Frame>> {
+        match reader.cluster() {
+            Some(now) if *self.origin.cluster.get_or_insert_with(|| now.to_owned()) != now => return None,
+            // A new cluster may never reach the client's Lamport time. Then the reader never connects.
+            None if self.origin.is_replaced(&self.messages) => return None,
+            _ => {}
+        }
+        let mut frames = Vec::new();
+        match &mut *frame {
+            Frame::Skipped(gap) => {
+                self.start = SubscribeStart::From(gap.to);
+                if gap.detail.is_some() {
+                    (self.origin.log_index, *is_checked) = (0, false);
+                }
+            }
+            Frame::Connected {
+                next_offset,
+                cluster,
+                log_index,
+                ..
+            } => {
+                if let Some(next_offset) = *next_offset
+                    && !*is_checked
+                    && let Some(end) = self.topic_end(reader.topic_end().cloned()).await
+                {
+                    if self.origin.has_restarted(end.origin) {
+                        (self.origin.log_index, self.start) = (0, SubscribeStart::From(1));
+                        *reader = self
+                            .reader()
+                            .expect("each subscription to one topic can start at an offset");
+                        let detail = Some(Restart::Topic.to_string());
+                        return Some(vec![Frame::Skipped(Gap {
+                            from: None,
+                            to: 1,
+                            detail,
+                        })]);
+                    }
+                    frames.extend(self.accept(&end, next_offset).map(Frame::Skipped));
+                }
+                *is_checked = true;
+                *cluster = self.origin.cluster.clone().or_else(|| self.messages.cluster_id());
+                *log_index = next_offset.map(|_| self.origin.log_index);
+            }
+            _ => {}
+        }
+        frames.push(*frame);
+        Some(frames)
+    }
+
+    /// Notes that the position refers to the topic of `end`. Returns the records that a client may have missed if it has resumed by
+    /// Lamport time: the nodes do not keep the times of deleted records.
+    fn accept(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
+        if end.origin.created_index.is_some() {
+            self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);
+        }
+        let follows_deletion = next_offset > 1 && next_offset == end.log_start_offset;
+        (follows_deletion && matches!(self.start, SubscribeStart::After(1..))).then_some(Gap {
+            from: None,
+            to: next_offset,
+            detail: None,
+        })
+    }
+
+    /// Returns `None` if the nodes cannot tell, as those of the first release, whose topics never begin again.
+    async fn topic_end(&self, known: Option<TopicEnd>) -> Option<TopicEnd> {
+        if known.is_some() {
+            return known;
+        }
+        loop {
+            match self.messages.topic_end(&self.pattern).await {
+                Ok(end) => return Some(end),
+                Err(EndError::Refused(_)) => return None,
+                Err(EndError::Unavailable(_)) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_has_reached_the_clients_entry_proves_a_restart() {
+        for (log_index, created_index, applied_index, expected) in [
+            (10, Some(10), 20, false),
+            (10, Some(11), 20, true),
+            (10, None, 9, false),
+            (10, None, 20, true),
+            (0, Some(11), 20, false),
+        ] {
+            let now = OriginLine {
+                created_index,
+                applied_index,
+                now_us: 0,
+            };
+            assert_eq!(
+                Origin {
+                    cluster: None,
+                    log_index
+                }
+                .has_restarted(now),
+                expected,
+                "{log_index} {now:?}"
+            );
+        }
+    }
+}
