@@ -4,7 +4,9 @@
 /// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for refusals, and 20
 /// others.
 const RESERVED: usize = 128;
-const MAX_WAITING: usize = 12_000;
+const MAX_WAITING: usize = 100_000;
+/// With fewer places for waiting clients, the gateway warns.
+const FEW_WAITING: usize = 3_000;
 const MAX_REQUESTS: usize = 1_024;
 const MAX_DIRECT: usize = 128;
 
@@ -37,7 +39,7 @@ impl ConnectionLimits {
     /// Returns a warning if the limit of open files allows only few waiting clients.
     pub(crate) fn warning(&self, open_files: usize) -> Option<String> {
         let waiting = self.waiting;
-        (waiting < MAX_WAITING / 4).then(|| {
+        (waiting < FEW_WAITING).then(|| {
             format!(
                 "at most {waiting} event streams, WebSockets and pulls can wait, because this process may open only \
                  {open_files} files and connections; a higher hard limit (`ulimit -Hn`) allows up to {MAX_WAITING}"
@@ -67,8 +69,8 @@ mod tests {
             (0, 1),
             (1_024, 728),
             (4_096, 3_344),
-            (13_280, 12_000),
-            (usize::MAX, 12_000),
+            (51_280, 50_000),
+            (usize::MAX, 100_000),
         ] {
             let limits = ConnectionLimits::new(open_files);
             assert_eq!(limits.waiting, waiting, "{open_files}");

@@ -28,7 +28,7 @@ use wiber_telemetry::metrics::{Kind, Page};
 
 use self::{budget::Budget, places::Places};
 pub(crate) use self::{
-    connection::{Connection, Serving},
+    connection::{Charge, Connection, Serving},
     places::Waiting,
     socket::Watched,
 };

@@ -7,12 +7,16 @@ mod cluster;
 mod conversations;
 mod convo;
 mod events;
+mod frame;
 mod framing;
+mod heartbeat;
 mod logs;
 mod member;
 mod page;
 mod pump;
 mod records;
+mod resume;
+mod socket;
 mod topic;
 
 use std::{sync::Arc, time::Duration};
@@ -27,21 +31,30 @@ use axum::{
 };
 use futures_util::{Stream, StreamExt as _};
 use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tungstenite::handshake::derive_accept_key;
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
+use wiber_client::RecordDetails;
 
-use self::{framing::Decoder, pump::Pump};
+use self::pump::Pump;
+pub(crate) use self::{
+    framing::{Received, Violation},
+    pump::on_grid,
+    socket::Socket,
+};
 use crate::{
     connections::{Connection, Waiting},
+    feeds::{Encoding, Record},
     openapi::{Describe, Operation, Routes, Section},
     reach::Grant,
     request::{ApiError, GatewayState},
 };
 
+pub(crate) use self::records::{check_keys, subscription};
+
+pub(crate) const RECORDS_PATH: &str = "/live/records/{pattern}";
 pub(crate) const EVENTS_PATH: &str = "/api/events/{pattern}";
 
 /// Maximum size of a message from a browser. A larger message closes the connection.
@@ -69,14 +82,14 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
         .with(|operation| operation.answer("text/event-stream", &serde_json::json!({"type": "string"})))
         .function(None)
         .section(Section::Sockets)
-        .for_publish("GET /live/records/{pattern}", records::open)
+        .for_publish(&format!("GET {RECORDS_PATH}"), records::open)
         .summary("follow_records", "Follow records")
         .details(
             "Delivers records as they are committed. A member of a group answers with \
              `{\"ack\":7}`, and likewise with `nack`, `extend` or `reject`. A receipt can stand for the offset. \
              `{\"drain\":true}` asks for no further records.",
         )
-        .frames::<records::Frame>()
+        .frames::<frame::Frame>()
         .for_look("GET /live/cluster", cluster::open)
         .summary("follow_cluster", "Follow the cluster")
         .frames::<LiveFrame>()
@@ -106,6 +119,8 @@ pub(crate) struct Sockets {
     ping_interval: Duration,
     tasks: TaskTracker,
     closing: CancellationToken,
+    /// See [`Self::beating`].
+    heartbeat: Option<Utf8Bytes>,
 }
 
 impl Sockets {
@@ -115,6 +130,15 @@ impl Sockets {
             ping_interval,
             tasks: TaskTracker::new(),
             closing,
+            heartbeat: None,
+        }
+    }
+
+    /// Returns a clone whose sockets send `text` with each ping, because a page cannot see pings.
+    fn beating(&self, text: Utf8Bytes) -> Self {
+        Self {
+            heartbeat: Some(text),
+            ..self.clone()
         }
     }
 
@@ -144,36 +168,51 @@ impl Sockets {
         frames: impl Stream<Item = Message> + Send + 'static,
         input: Option<pump::Input>,
     ) -> Result<Response, ApiError> {
-        let Upgrade {
-            answer,
-            upgraded,
-            connection,
-            revoked,
-        } = upgrade;
-        let place = connection.wait_for(kind)?;
         let max_bytes = if input.is_some() {
             MAX_MEMBER_BYTES
         } else {
             MAX_INCOMING_BYTES
         };
         let (frames, closing, ping_interval) = (frames.boxed(), self.closing.clone(), self.ping_interval);
-        // Shutdown waits for this task, so that every socket can send its close frame.
-        self.tasks.spawn(async move {
-            // The upgrade fails if the connection is lost before the answer is sent.
-            let Ok(socket) = upgraded.await else { return };
+        let (heartbeat, revoked) = (self.heartbeat.clone(), upgrade.revoked.clone());
+        self.run(upgrade, kind, max_bytes, move |socket| {
+            let last_received = Instant::now();
             let mut pump = Pump {
-                socket: TokioIo::new(socket),
-                connection: connection.clone(),
-                decoder: Decoder::new(max_bytes),
+                socket,
                 input,
                 ping_interval,
-                last_received: Instant::now(),
+                heartbeat,
+                last_received,
                 closing,
                 revoked,
             };
+            async move { pump.run(frames).await }
+        })
+    }
+
+    /// Accepts a WebSocket upgrade, and runs `serve` until it ends or the connection is closed.
+    pub(crate) fn run<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        upgrade: Upgrade,
+        kind: Waiting,
+        max_message_bytes: usize,
+        serve: impl FnOnce(Socket) -> F + Send + 'static,
+    ) -> Result<Response, ApiError> {
+        let Upgrade {
+            answer,
+            upgraded,
+            connection,
+            ..
+        } = upgrade;
+        let place = connection.wait_for(kind)?;
+        // Shutdown waits for this task, so that every socket can send its close frame.
+        self.tasks.spawn(async move {
+            // The upgrade fails if the connection is lost before the answer is sent.
+            let Ok(stream) = upgraded.await else { return };
             tokio::select! {
+                biased;
+                () = serve(Socket::new(stream, connection.clone(), max_message_bytes)) => {}
                 () = connection.closed() => {}
-                () = pump.run(frames) => {}
             }
             drop(place);
         });
@@ -186,9 +225,27 @@ pub(crate) struct Upgrade {
     /// The answer that accepts the upgrade (RFC 6455, section 4.2.2).
     answer: Box<Response>,
     upgraded: OnUpgrade,
-    connection: Arc<Connection>,
+    pub(crate) connection: Arc<Connection>,
+    /// The subprotocols that the client offers, as lists with commas.
+    offered: Vec<HeaderValue>,
     /// Cancelled when the request's token is no longer valid.
     revoked: CancellationToken,
+}
+
+impl Upgrade {
+    /// Answers with the subprotocol `name`, if the client offers it. Returns whether it does.
+    pub(crate) fn select_protocol(&mut self, name: &'static str) -> bool {
+        let lists = self.offered.iter().filter_map(|list| list.to_str().ok());
+        let is_offered = lists
+            .flat_map(|list| list.split(','))
+            .any(|offered| offered.trim() == name);
+        if is_offered {
+            self.answer
+                .headers_mut()
+                .insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
+        }
+        is_offered
+    }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
@@ -200,7 +257,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
         };
         let upgraded = parts.extensions.get::<OnUpgrade>().cloned();
         let checked = WebSocketUpgrade::from_request_parts(parts, state).await;
-        let checked = checked.map_err(|rejection| refusal(rejection.status(), &rejection.body_text()))?;
+        if let Err(rejection) = checked {
+            return Err(refusal(rejection.status(), &rejection.body_text()));
+        }
         let (Some(upgraded), Some(connection), Some(key)) = (
             upgraded,
             parts.extensions.get::<Arc<Connection>>().cloned(),
@@ -211,21 +270,23 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
                 "the connection cannot be upgraded",
             ));
         };
-        let protocol: Option<HeaderValue> = checked.protocols(["wiber"]).selected_protocol().cloned();
         let answer = (
             StatusCode::SWITCHING_PROTOCOLS,
             [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
             [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
-            protocol.map(|protocol| [(header::SEC_WEBSOCKET_PROTOCOL, protocol)]),
             (),
         );
         let grant = parts.extensions.get::<Grant>();
-        Ok(Self {
+        let offered = parts.headers.get_all(header::SEC_WEBSOCKET_PROTOCOL);
+        let mut upgrade = Self {
+            offered: offered.iter().cloned().collect(),
             answer: answer.into_response().into(),
             upgraded,
             connection,
             revoked: grant.map(|grant| grant.revoked.clone()).unwrap_or_default(),
-        })
+        };
+        upgrade.select_protocol("wiber");
+        Ok(upgrade)
     }
 }
 
@@ -233,6 +294,16 @@ impl Describe for Upgrade {
     fn describe(operation: &mut Operation<'_>) {
         operation.errors(&[400]);
     }
+}
+
+/// Serializes a record's frame once for all sockets.
+fn shared_json<F: Serialize>(
+    record: &Record,
+    encoding: Encoding,
+    frame: impl FnOnce(&RecordDetails) -> F,
+) -> Utf8Bytes {
+    let bytes = record.encoded(encoding, |record| json(&frame(record)).into());
+    bytes.try_into().expect("JSON is UTF-8")
 }
 
 /// Serializes a frame as JSON.

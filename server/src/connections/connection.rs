@@ -33,6 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const SLOW_PATIENCE: Duration = Duration::from_secs(8);
 /// Readers wait longer before they reconnect to a node for each so many connections.
 const CROWD: usize = 1_000;
+/// Further clients share their subscriptions, and do not reconnect one by one.
+const MAX_CROWDS: usize = 12;
 
 /// An extension of each request.
 pub(crate) struct Connection {
@@ -236,7 +238,7 @@ impl Meter for Connection {
 
     fn backoff_factor(&self) -> u32 {
         let open = self.all.limits.connections() - self.all.slots.available_permits();
-        u32::try_from(1 + open / CROWD).unwrap_or(1)
+        u32::try_from(1 + (open / CROWD).min(MAX_CROWDS)).unwrap_or(1)
     }
 }
 

@@ -13,6 +13,8 @@ use crate::request::ApiError;
 
 /// The limit for each kind whose clients take memory or processor time outside the budget.
 const MAX_COSTLY: usize = 512;
+/// The limit for each kind whose clients each wait at a node, which allows a user 16,384 channels.
+const MAX_AT_NODES: usize = 12_000;
 
 /// What a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,8 @@ impl Places {
         Self {
             all: Pool::new(limit),
             by_kind: Waiting::ALL.map(|kind| match kind {
-                Waiting::Stream | Waiting::Socket | Waiting::Pull | Waiting::JobResult => Pool::new(limit),
+                Waiting::Stream | Waiting::Socket => Pool::new(limit),
+                Waiting::Pull | Waiting::JobResult => Pool::new(limit.min(MAX_AT_NODES)),
                 Waiting::Dashboard | Waiting::Download | Waiting::Reply => Pool::new(limit.min(MAX_COSTLY)),
             }),
             refused: AtomicU64::new(0),

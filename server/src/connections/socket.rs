@@ -102,7 +102,12 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        let stream = Pin::new(&mut self.stream);
+        let written = match parts {
+            // `send` is cheaper than `writev`, which passes through the kernel's layer for files.
+            [part] => stream.poll_write(context, part),
+            _ => stream.poll_write_vectored(context, parts),
+        };
         self.set_blocked(written.is_pending());
         written
     }

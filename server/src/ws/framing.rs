@@ -10,8 +10,6 @@ use tungstenite::protocol::frame::{
     coding::{CloseCode, Control, Data, OpCode},
 };
 
-/// The size of a read, and of the buffer of an idle socket.
-const READ_BYTES: usize = 1 << 10;
 const MAX_CONTROL_BYTES: u64 = 125;
 
 /// Appends a whole message of the server to `out`.
@@ -27,7 +25,7 @@ pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Received {
+pub(crate) enum Received {
     Text(String),
     Binary(Vec<u8>),
     Ping(Vec<u8>),
@@ -38,7 +36,7 @@ pub(super) enum Received {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Violation {
+pub(crate) enum Violation {
     TooLarge,
     NotUtf8,
     Malformed,
@@ -63,10 +61,6 @@ impl Decoder {
 
     /// Returns the buffer to append received bytes to.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
-        if self.buffer.is_empty() {
-            self.buffer.shrink_to(READ_BYTES);
-        }
-        self.buffer.reserve(READ_BYTES);
         &mut self.buffer
     }
 
@@ -86,7 +80,9 @@ impl Decoder {
             OpCode::Control(_) if !header.is_final || length > MAX_CONTROL_BYTES => {
                 return Err(Violation::Malformed);
             }
-            OpCode::Data(_) if length > (self.max_bytes - earlier) as u64 => return Err(Violation::TooLarge),
+            OpCode::Data(_) if length > self.max_bytes.saturating_sub(earlier) as u64 => {
+                return Err(Violation::TooLarge);
+            }
             _ => {}
         }
         let as_index = |position| usize::try_from(position).map_err(|_| Violation::TooLarge);
@@ -101,6 +97,9 @@ impl Decoder {
             .map(|(byte, mask)| byte ^ mask)
             .collect();
         self.buffer.drain(..end);
+        if self.buffer.is_empty() {
+            self.buffer = Vec::new();
+        }
         self.interpret(&header, payload).map(Some)
     }
 
@@ -194,6 +193,6 @@ mod tests {
             .buffer()
             .extend([&b"\x82\xfe\xea\x60\0\0\0\0"[..], &vec![0; 60_000]].concat());
         assert_eq!(decoder.take(), Ok(Some(Received::Binary(vec![0; 60_000]))));
-        assert_eq!(decoder.buffer().capacity(), READ_BYTES);
+        assert_eq!(decoder.buffer().capacity(), 0);
     }
 }

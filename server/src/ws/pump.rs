@@ -3,30 +3,31 @@
 //! Memory use is limited. While the browser does not read, no new frames are produced. While earlier messages of the
 //! browser wait to be handled, no new ones are read.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::LazyLock, task::Poll, time::Duration};
 
-use axum::extract::ws::Message;
+use axum::extract::ws::{Message, Utf8Bytes};
 use futures_util::{
-    FutureExt as _, StreamExt as _,
+    StreamExt as _,
     future::BoxFuture,
+    poll,
     stream::{BoxStream, Fuse},
 };
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::mpsc,
-    time::{Instant, MissedTickBehavior, interval_at, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use tungstenite::protocol::frame::coding::CloseCode;
 
-use super::framing::{self, Decoder, Received, Violation};
-use crate::{connections::Connection, messages::CHANGE_TIMEOUT};
+use super::{
+    framing::{Received, Violation},
+    socket::Socket,
+};
+use crate::messages::CHANGE_TIMEOUT;
 
 /// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
 const IDLE_PINGS: u32 = 3;
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+const GRID_MS: u64 = 250;
 /// At a shutdown, the commands that a worker has sent get this long.
 const LAST_COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Frames that are ready are written to the socket together, up to this size.
@@ -41,12 +42,12 @@ pub(super) struct Input {
 }
 
 pub(super) struct Pump {
-    pub socket: TokioIo<Upgraded>,
-    pub connection: Arc<Connection>,
-    pub decoder: Decoder,
+    pub socket: Socket,
     /// If `None`, the browser's messages are ignored.
     pub input: Option<Input>,
     pub ping_interval: Duration,
+    /// A text that goes with each ping.
+    pub heartbeat: Option<Utf8Bytes>,
     pub last_received: Instant,
     pub closing: CancellationToken,
     /// Cancelled when the user's token is no longer valid.
@@ -59,10 +60,9 @@ impl Pump {
         let mut frames = frames.fuse();
         let closed = self.exchange(&mut frames).await;
         // A worker may close its socket right after its last commands. The frames end when those are done.
-        let mut out = Vec::new();
         if self.input.take().is_some() && !self.revoked.is_cancelled() {
             if self.closing.is_cancelled() {
-                let confirmed = frames.by_ref().map(|frame| write(frame, &mut out));
+                let confirmed = frames.by_ref().map(|frame| queue(frame, &mut self.socket));
                 let _ = timeout(LAST_COMMANDS_TIMEOUT, confirmed.count()).await;
             } else {
                 let _ = timeout(CHANGE_TIMEOUT, frames.by_ref().count()).await;
@@ -73,21 +73,14 @@ impl Pump {
             return;
         };
         if code == CloseCode::Size {
-            let max_bytes = self.decoder.max_bytes;
+            let max_bytes = self.socket.max_message_bytes();
             let detail = format!(
                 "A message to this socket has at most {max_bytes} bytes. Send larger ones over HTTP."
             );
             let refusal = serde_json::json!({"event": "error", "detail": detail, "code": "too_large"});
-            write(Message::Text(super::json(&refusal)), &mut out);
+            self.socket.queue_text(super::json(&refusal).as_bytes());
         }
-        let payload = [&u16::from(code).to_be_bytes(), reason.as_bytes()].concat();
-        framing::write(OpCode::Control(Control::Close), &payload, &mut out);
-        // An error is ignored, because the connection is closed next.
-        let _ = timeout(CLOSE_TIMEOUT, send(&mut self.socket, &out)).await;
-        if code == CloseCode::Size {
-            // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
-            sleep(CLOSE_TIMEOUT).await;
-        }
+        self.socket.close(code.into(), reason).await;
     }
 
     /// Returns the code and the reason of the close frame, or `None` if none can be sent.
@@ -95,22 +88,22 @@ impl Pump {
         &mut self,
         frames: &mut Fuse<BoxStream<'static, Message>>,
     ) -> Option<(CloseCode, &'static str)> {
-        let mut pings = interval_at(Instant::now() + self.ping_interval, self.ping_interval);
-        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (closing, revoked) = (self.closing.clone(), self.revoked.clone());
+        let (mut closing, mut revoked) = (pin!(closing.cancelled()), pin!(revoked.cancelled()));
+        let mut ping = pin!(sleep_until(self.next_ping()));
         // A message from the browser that waits for free space in `input`.
         let mut pending = None;
         loop {
-            let mut out = Vec::new();
             tokio::select! {
-                () = self.closing.cancelled() => return Some((CloseCode::Away, "the gateway is shutting down")),
-                () = self.revoked.cancelled() => return Some((CloseCode::Policy, "the token is no longer valid")),
+                () = &mut closing => return Some((CloseCode::Away, "the gateway is shutting down")),
+                () = &mut revoked => return Some((CloseCode::Policy, "the token is no longer valid")),
                 () = pass_on(self.input.as_ref(), &mut pending), if pending.is_some() => continue,
-                received = receive(&mut self.socket, &mut self.decoder), if pending.is_none() => {
+                received = self.socket.receive(), if pending.is_none() => {
                     self.last_received = Instant::now();
                     match received? {
                         Ok(Received::Text(text)) => pending = Some(text.into()),
                         Ok(Received::Binary(bytes)) => pending = Some(bytes),
-                        Ok(Received::Ping(data)) => framing::write(OpCode::Control(Control::Pong), &data, &mut out),
+                        Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
                         Ok(Received::Close(code)) => return Some((code, "")),
                         Ok(Received::Other) => {}
                         Err(Violation::TooLarge) => return Some((CloseCode::Size, "the message is too large")),
@@ -120,83 +113,82 @@ impl Pump {
                 }
                 frame = frames.next() => match frame {
                     Some(frame) => {
-                        write(frame, &mut out);
-                        while out.len() < BATCH_BYTES && let Some(Some(frame)) = frames.next().now_or_never() {
-                            write(frame, &mut out);
+                        queue(frame, &mut self.socket);
+                        while self.socket.queued_bytes() < BATCH_BYTES && let Poll::Ready(Some(frame)) = poll!(frames.next()) {
+                            queue(frame, &mut self.socket);
                         }
                     }
                     None => return Some((CloseCode::Normal, "")),
                 },
-                _ = pings.tick() => {
+                () = &mut ping => {
                     let idle_at = self.idle_at();
                     if Instant::now() > idle_at && !is_busy(self.input.as_ref(), idle_at).await {
                         return None;
                     }
-                    framing::write(OpCode::Control(Control::Ping), &[], &mut out);
+                    ping.as_mut().reset(self.next_ping());
+                    self.socket.queue_ping();
+                    if let Some(text) = &self.heartbeat {
+                        self.socket.queue_text(text.as_bytes());
+                    }
                 }
             }
-            if !out.is_empty() {
-                self.send(&out).await?;
+            if self.socket.queued_bytes() > 0 {
+                let flushed = poll!(pin!(self.socket.flush()));
+                match flushed {
+                    Poll::Ready(sent) => sent?,
+                    Poll::Pending => Box::pin(self.await_reader()).await?,
+                }
             }
+        }
+    }
+
+    fn next_ping(&self) -> Instant {
+        let due = Instant::now() + self.ping_interval;
+        if self.ping_interval < Duration::from_secs(1) {
+            due
+        } else {
+            on_grid(due)
         }
     }
 
     /// Returns when the browser counts as gone. A slow reader gets its pings late, so reading is a sign of life, too.
     fn idle_at(&self) -> Instant {
-        let resumed_at = self.connection.resumed_at().unwrap_or(self.last_received);
+        let resumed_at = self.socket.connection.resumed_at().unwrap_or(self.last_received);
         self.last_received.max(resumed_at) + self.ping_interval * IDLE_PINGS
     }
 
-    /// Sends frames. The connection's timeout ends a wait for the browser, unless a worker is busy.
-    async fn send(&mut self, out: &[u8]) -> Option<()> {
-        let (_charge, idle_at) = (self.connection.charge(out.len()), self.idle_at());
+    /// Sends the frames that the socket did not take at once. The connection's timeout ends a wait for the browser, unless a worker is busy.
+    async fn await_reader(&mut self) -> Option<()> {
+        let (connection, idle_at) = (self.socket.connection.clone(), self.idle_at());
         // A worker counts as busy until the cluster has said otherwise.
-        self.connection.set_excused(self.input.is_some());
-        let mut sending = pin!(send(&mut self.socket, out));
+        connection.set_excused(self.input.is_some());
+        let mut sending = pin!(self.socket.flush());
         loop {
             tokio::select! {
                 biased;
                 sent = &mut sending => return sent,
                 () = self.closing.cancelled() => return None,
-                () = sleep(self.connection.all.send_timeout / 2) => {}
+                () = sleep(connection.all.send_timeout / 2) => {}
             }
             if self.revoked.is_cancelled() {
                 return None;
             }
-            self.connection
-                .set_excused(is_busy(self.input.as_ref(), idle_at).await);
+            connection.set_excused(is_busy(self.input.as_ref(), idle_at).await);
         }
     }
 }
 
-fn write(message: Message, out: &mut Vec<u8>) {
-    let kind = if matches!(message, Message::Text(_)) {
-        Data::Text
-    } else {
-        Data::Binary
-    };
-    framing::write(OpCode::Data(kind), &message.into_data(), out);
+/// Moves a deadline to the last quarter of a second before it. Idle sockets then share their wake-ups, which cost more than their pings.
+pub(crate) fn on_grid(due: Instant) -> Instant {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let ms = u64::try_from((due - *START).as_millis()).unwrap_or_default();
+    *START + Duration::from_millis(ms - ms % GRID_MS)
 }
 
-async fn send(socket: &mut TokioIo<Upgraded>, out: &[u8]) -> Option<()> {
-    socket.write_all(out).await.ok()?;
-    socket.flush().await.ok()
-}
-
-/// Waits for the next frame. Returns `None` if the connection is lost. Cancel safe.
-async fn receive(
-    socket: &mut TokioIo<Upgraded>,
-    decoder: &mut Decoder,
-) -> Option<Result<Received, Violation>> {
-    loop {
-        if let Some(received) = decoder.take().transpose() {
-            return Some(received);
-        }
-        socket
-            .read_buf(decoder.buffer())
-            .await
-            .ok()
-            .filter(|bytes| *bytes > 0)?;
+fn queue(message: Message, socket: &mut Socket) {
+    match message {
+        Message::Text(text) => socket.queue_text(text.as_bytes()),
+        other => socket.queue_binary(&other.into_data()),
     }
 }
 

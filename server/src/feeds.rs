@@ -1,0 +1,233 @@
+//! Reads each topic once for all sockets and event streams.
+//!
+//! A *feed* is one subscription at a node, with its recent records. A [`Reader`] is a position in a feed. The feed never
+//! waits for a reader: one that is behind the recent records reads the log until it has caught up.
+//!
+//! The feeds of single topics share a few connections ([`Tails`]). The feed of a pattern of topics or keys has its own,
+//! because the lines of a node do not say which pattern they are for.
+
+mod event;
+mod feed;
+mod reader;
+mod recent;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_client::{
+    Client, Detailed, Subscribe, Subscription, SubscriptionEvent,
+    tails::{Tail, TailEvent, Tails, TopicEnd},
+};
+use wiber_telemetry::metrics::{Kind, Page};
+
+pub(crate) use self::{
+    event::{Encoding, Event, Notice, Record},
+    reader::Reader,
+};
+use self::{
+    feed::{Ending, Feed, Numbering},
+    recent::Recent,
+};
+use crate::cluster::Cluster;
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// So many readers read a page of the log at once. The others wait, so that a crowd does not hold up requests for history.
+const MAX_READS: usize = 16;
+
+/// The topic or pattern of a feed, and its pattern of keys.
+type Name = (Arc<str>, Option<Arc<str>>);
+
+pub(crate) struct Feeds {
+    pub(crate) tails: Tails,
+    client: Client,
+    cluster: Cluster,
+    open: Mutex<HashMap<Name, Weak<Subscribed>>>,
+    recent: Arc<Recent>,
+    read_turns: Semaphore,
+}
+
+/// A feed with its subscription, which ends when the last reader drops this value.
+struct Subscribed {
+    feed: Arc<Feed>,
+    name: Name,
+    all: Arc<Feeds>,
+    _source: Source,
+}
+
+#[expect(dead_code, reason = "the fields act when they are dropped")]
+enum Source {
+    Tail(Tail),
+    Task(AbortOnDropHandle<()>),
+}
+
+impl Drop for Subscribed {
+    fn drop(&mut self) {
+        let mut open = self.all.open.lock();
+        if open
+            .get(&self.name)
+            .is_some_and(|listed| listed.strong_count() == 0)
+        {
+            open.remove(&self.name);
+        }
+    }
+}
+
+impl Feeds {
+    pub(crate) fn start(client: Client, cluster: Cluster) -> Arc<Self> {
+        let feeds = Arc::new(Self {
+            tails: Tails::new(&client),
+            client,
+            cluster: cluster.clone(),
+            open: Mutex::default(),
+            recent: Arc::default(),
+            read_turns: Semaphore::new(MAX_READS),
+        });
+        tokio::spawn(keep(Arc::downgrade(&feeds), cluster));
+        feeds
+    }
+
+    fn find(&self, name: &Name) -> Option<Arc<Subscribed>> {
+        self.open.lock().get(name)?.upgrade()
+    }
+
+    /// Returns the feed `name` if it runs, and otherwise the one that `start` makes.
+    fn find_or(
+        self: &Arc<Self>,
+        name: Name,
+        start: impl FnOnce() -> Option<(Arc<Feed>, Source)>,
+    ) -> Option<Arc<Subscribed>> {
+        // Dropping a feed takes the lock, so this variable must outlive the guard.
+        let listed;
+        let mut open = self.open.lock();
+        listed = open.get(&name).and_then(Weak::upgrade);
+        if listed.as_ref().is_some_and(|listed| !listed.feed.has_ended()) {
+            return listed;
+        }
+        let (feed, source) = start()?;
+        let subscribed = Arc::new(Subscribed {
+            feed,
+            name: name.clone(),
+            all: self.clone(),
+            _source: source,
+        });
+        open.insert(name, Arc::downgrade(&subscribed));
+        Some(subscribed)
+    }
+
+    /// Returns the feed of a topic, or `None` if `end` is that of an earlier topic of this name.
+    fn of_topic(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<Subscribed>> {
+        loop {
+            let subscribed = self.find_or((topic.clone(), None), || {
+                let feed = Feed::new(Numbering::of(end), end.next_offset, None);
+                let (filled, recent) = (feed.clone(), self.recent.clone());
+                let tail = self.tails.follow(topic.clone(), end, move |event| match event {
+                    TailEvent::Record(record) => recent.add(&filled, record.offset, record),
+                    TailEvent::Connected {
+                        node,
+                        next_offset,
+                        log_index,
+                    } => filled.connect(node, next_offset, log_index),
+                    TailEvent::Disconnected(reason) => filled.disconnect(reason),
+                    TailEvent::Ended(restart) => filled.end(Ending::of(restart.as_ref())),
+                });
+                Some((feed, Source::Tail(tail)))
+            })?;
+            match subscribed.feed.outdated_by(end) {
+                Some(ending) => subscribed.feed.end(ending),
+                None => {
+                    return (!subscribed.feed.numbering().is_later_than(end.origin)).then_some(subscribed);
+                }
+            }
+        }
+    }
+
+    /// Returns the feed of a pattern. A new one goes on from `position`, up to which `node` has served a reader.
+    fn of_pattern(
+        self: &Arc<Self>,
+        name: Name,
+        subscribe: &Subscribe,
+        position: u64,
+        node: Arc<str>,
+    ) -> Option<Arc<Subscribed>> {
+        let by_offset = name.1.is_some();
+        self.find_or(name, || {
+            let feed = Feed::new(Numbering::in_cluster(self.tails.cluster()?), position, Some(node));
+            let subscription = self.client.subscribe_to(subscribe).ok()?;
+            let task = tokio::spawn(fill(feed.clone(), subscription, by_offset, self.recent.clone()));
+            Some((feed, Source::Task(AbortOnDropHandle::new(task))))
+        })
+    }
+
+    pub(crate) fn render(&self, page: &mut Page) {
+        let (feeds, bytes) = (self.open.lock().len(), self.recent.bytes());
+        page.single(
+            Kind::Gauge,
+            "wiber_gateway_feeds",
+            "Subscriptions that sockets and event streams share.",
+            feeds,
+        );
+        page.single(
+            Kind::Gauge,
+            "wiber_gateway_feed_bytes",
+            "Memory of the recent records of these subscriptions.",
+            bytes,
+        );
+    }
+}
+
+/// Drops old records, and ends all feeds when the cluster is replaced.
+async fn keep(feeds: Weak<Feeds>, cluster: Cluster) {
+    let mut recreated = Box::pin(cluster.recreated());
+    loop {
+        let is_recreated = tokio::select! {
+            () = &mut recreated => true,
+            () = sleep(SWEEP_INTERVAL) => false,
+        };
+        let Some(feeds) = feeds.upgrade() else { return };
+        if is_recreated {
+            recreated.set(cluster.recreated());
+            let open = std::mem::take(&mut *feeds.open.lock());
+            for subscribed in open.values().filter_map(Weak::upgrade) {
+                subscribed.feed.end(Ending::ClusterReplaced);
+            }
+        }
+        feeds.recent.trim(Instant::now());
+    }
+}
+
+/// Fills the feed of a pattern.
+async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, recent: Arc<Recent>) {
+    loop {
+        match subscription.next_detailed().await {
+            Detailed::Record(record) => recent.add(
+                &feed,
+                if by_offset {
+                    record.offset
+                } else {
+                    record.logical_time
+                },
+                record,
+            ),
+            Detailed::Other(
+                SubscriptionEvent::Connected { node, .. } | SubscriptionEvent::ConnectedAfter { node, .. },
+            ) => {
+                feed.connect(node.into(), 0, 0);
+            }
+            Detailed::Other(SubscriptionEvent::Disconnected { reason }) => feed.disconnect(reason.into()),
+            // What was deleted depends on a reader's position, so each one asks for itself.
+            Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
+                return feed.end(Ending::of(subscription.restart()));
+            }
+            Detailed::Other(_) | Detailed::Live => {}
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What a reader gets: records, which are encoded once for all readers, and notices.
+
+use std::{
+    ops::Deref,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use wiber_client::{RecordDetails, Restart, SubscriptionEvent};
+
+/// The approximate memory of a record without its content.
+const RECORD_BYTES: usize = 768;
+
+pub(crate) enum Event {
+    Record(Arc<Record>),
+    /// The table is complete.
+    Live,
+    Notice(Box<Notice>),
+}
+
+pub(crate) struct Notice {
+    /// Never a record.
+    pub event: SubscriptionEvent,
+    /// Comes with `Skipped` if the topic began at offset 1 again.
+    pub restart: Option<Restart>,
+}
+
+impl From<SubscriptionEvent> for Event {
+    fn from(event: SubscriptionEvent) -> Self {
+        Self::Notice(Box::new(Notice { event, restart: None }))
+    }
+}
+
+/// A form in which clients get records.
+#[derive(Clone, Copy)]
+pub(crate) enum Encoding {
+    /// For `/live/records`.
+    Frame,
+    /// For event streams.
+    Event,
+    /// For `/live/topic`.
+    Message,
+    /// For `/ws`.
+    Line,
+    AppJson,
+    AppProtobuf,
+}
+
+pub(crate) struct Record {
+    details: Box<RecordDetails>,
+    encoded: [OnceLock<Bytes>; Encoding::AppProtobuf as usize + 1],
+    /// The memory without the encodings.
+    pub(super) bytes: usize,
+    /// The sum in which the record and its encodings count while they exist.
+    total: Option<Arc<AtomicUsize>>,
+}
+
+impl Record {
+    pub(super) fn new(details: Box<RecordDetails>, total: Option<Arc<AtomicUsize>>) -> Arc<Self> {
+        let optional = [&details.data, &details.header_block, &details.key]
+            .into_iter()
+            .flatten();
+        let headers = details.headers.iter().flat_map(<[_; 2]>::from);
+        let texts = optional
+            .chain(headers)
+            .chain([&details.text, &details.topic, &details.id]);
+        let bytes = RECORD_BYTES + texts.map(String::len).sum::<usize>();
+        let record = Self {
+            details,
+            encoded: Default::default(),
+            bytes,
+            total,
+        };
+        record.count(bytes);
+        Arc::new(record)
+    }
+
+    /// Returns the record in an encoding. Only the first reader calls `encode`, so its result must not depend on the reader.
+    pub(crate) fn encoded(&self, encoding: Encoding, encode: impl FnOnce(&RecordDetails) -> Bytes) -> Bytes {
+        let encoded = self.encoded[encoding as usize].get_or_init(|| {
+            let encoded = encode(&self.details);
+            self.count(encoded.len());
+            encoded
+        });
+        encoded.clone()
+    }
+
+    fn count(&self, bytes: usize) {
+        if let Some(total) = &self.total {
+            total.fetch_add(bytes, Relaxed);
+        }
+    }
+}
+
+impl Deref for Record {
+    type Target = RecordDetails;
+
+    fn deref(&self) -> &RecordDetails {
+        &self.details
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if let Some(total) = &self.total {
+            let encoded = self.encoded.iter().filter_map(OnceLock::get).map(Bytes::len);
+            total.fetch_sub(self.bytes + encoded.sum::<usize>(), Relaxed);
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! The recent records of one subscription, and the readers that wait for more. Does no I/O and reads no clock.
+//!
+//! A *position* is an offset, or a Lamport time for a pattern of topics. That of a reader is the lowest one that it still wants.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    ops::RangeBounds,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    task::{Poll, Waker},
+};
+
+use parking_lot::{Mutex, MutexGuard};
+use wiber_client::{Restart, tails::TopicEnd};
+use wiber_protocol::line::OriginLine;
+
+use super::event::Record;
+
+/// Why a feed gets no further records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    ClusterReplaced,
+    /// The topic began at offset 1 again.
+    Restarted,
+    /// Each reader goes on with a subscription of its own.
+    Dissolved,
+}
+
+impl Ending {
+    pub(super) fn of(restart: Option<&Restart>) -> Self {
+        match restart {
+            Some(Restart::Cluster { .. }) => Self::ClusterReplaced,
+            Some(_) => Self::Restarted,
+            None => Self::Dissolved,
+        }
+    }
+}
+
+/// Tells a feed's topic from earlier and later topics of the same name.
+#[derive(Clone)]
+pub(super) struct Numbering {
+    pub cluster: Arc<str>,
+    /// The lowest and the highest log index at which the topic can have been created, if it has records.
+    earliest: u64,
+    latest: u64,
+}
+
+impl Numbering {
+    pub(super) fn of(end: &TopicEnd) -> Self {
+        Self {
+            cluster: end.cluster.clone(),
+            earliest: end.origin.created_index.unwrap_or(end.origin.applied_index),
+            latest: end.origin.applied_index,
+        }
+    }
+
+    pub(super) fn in_cluster(cluster: Arc<str>) -> Self {
+        Self {
+            cluster,
+            earliest: 0,
+            latest: 0,
+        }
+    }
+
+    /// Returns whether a node still has an earlier topic. All topics of log format 1 name the entry 0.
+    pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
+        origin.created_index.is_some() && origin.applied_index < self.earliest
+    }
+
+    /// Returns whether the offsets of a node mean the same records as those of the feed.
+    pub(super) fn holds_at(&self, cluster: &str, origin: OriginLine) -> bool {
+        *self.cluster == *cluster
+            && !self.is_later_than(origin)
+            && origin.created_index.is_some_and(|created| created <= self.latest)
+    }
+}
+
+pub(super) struct Feed(Mutex<State>);
+
+struct State {
+    /// Has every record from the position `first` to just before `next`.
+    records: VecDeque<(u64, Arc<Record>)>,
+    first: u64,
+    next: u64,
+    numbering: Numbering,
+    /// `None` without a connection.
+    node: Option<Arc<str>>,
+    /// The number of failures of the connection, and the last one.
+    failures: u32,
+    failure: Arc<str>,
+    ending: Option<Ending>,
+    /// A record wakes only the readers of its key and those of all keys.
+    sleepers: BTreeMap<SeatId, (Waker, Option<Arc<AtomicU64>>)>,
+    last_seat: u64,
+}
+
+/// The hash of the reader's key, and a number.
+type SeatId = (u64, u64);
+
+/// Returns 0 only for the readers of all keys.
+fn hash_of(key: Option<&str>) -> u64 {
+    key.map_or(0, |key| {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        hasher.finish() | 1
+    })
+}
+
+impl State {
+    fn take_sleepers(&mut self, seats: impl RangeBounds<SeatId>, wakers: &mut Vec<Waker>) {
+        for (_, (waker, woken_at)) in self.sleepers.extract_if(seats, |_, _| true) {
+            if let Some(woken_at) = woken_at {
+                woken_at.store(self.next, Relaxed);
+            }
+            wakers.push(waker);
+        }
+    }
+}
+
+fn wake(state: MutexGuard<'_, State>, wakers: Vec<Waker>) {
+    drop(state);
+    wakers.into_iter().for_each(Waker::wake);
+}
+
+impl Feed {
+    pub(super) fn new(numbering: Numbering, next: u64, node: Option<Arc<str>>) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(State {
+            records: VecDeque::new(),
+            first: next,
+            next,
+            numbering,
+            node,
+            failures: 0,
+            failure: Arc::default(),
+            ending: None,
+            sleepers: BTreeMap::new(),
+            last_seat: 0,
+        })))
+    }
+
+    pub(super) fn push(&self, position: u64, record: Arc<Record>) {
+        let (mut state, mut wakers) = (self.0.lock(), Vec::new());
+        for hash in [0, hash_of(record.key.as_deref())] {
+            state.take_sleepers((hash, 0)..=(hash, u64::MAX), &mut wakers);
+        }
+        state.next = position + 1;
+        state.numbering.latest = state.numbering.latest.max(record.log_index);
+        state.records.push_back((position, record));
+        wake(state, wakers);
+    }
+
+    pub(super) fn drop_oldest(&self) {
+        let mut state = self.0.lock();
+        if let Some((position, _)) = state.records.pop_front() {
+            state.first = state.first.max(position + 1);
+        }
+        if state.records.len() <= state.records.capacity() / 8 {
+            state.records.shrink_to_fit();
+        }
+    }
+
+    /// Notes that `node` delivers from `next` on, and that the topic had not begun again at `log_index`.
+    pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
+        self.change(|state| {
+            state.node = Some(node);
+            state.numbering.latest = state.numbering.latest.max(log_index);
+            if next > state.next {
+                (state.first, state.next) = (next, next);
+            }
+        });
+    }
+
+    pub(super) fn disconnect(&self, reason: Arc<str>) {
+        self.change(|state| {
+            (state.node, state.failure, state.failures) = (None, reason, state.failures.wrapping_add(1));
+        });
+    }
+
+    pub(super) fn end(&self, ending: Ending) {
+        self.change(|state| state.ending = state.ending.or(Some(ending)));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let (mut state, mut wakers) = (self.0.lock(), Vec::new());
+        state.take_sleepers(.., &mut wakers);
+        change(&mut state);
+        wake(state, wakers);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.lock().ending.is_some()
+    }
+
+    pub(super) fn numbering(&self) -> Numbering {
+        self.0.lock().numbering.clone()
+    }
+
+    /// Returns whether the feed is connected in `cluster`, and has nothing yet for a reader at `position`.
+    pub(super) fn is_reached_by(&self, cluster: Option<&str>, position: u64) -> bool {
+        let state = self.0.lock();
+        state.ending.is_none()
+            && state.node.is_some()
+            && position >= state.next
+            && cluster == Some(&state.numbering.cluster)
+    }
+
+    /// Returns the ending that `end` proves, although the feed's own node has not reported it yet.
+    pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<Ending> {
+        let (state, origin) = (self.0.lock(), end.origin);
+        if state.numbering.cluster != end.cluster {
+            return Some(Ending::ClusterReplaced);
+        }
+        let is_later = origin.created_index.unwrap_or(origin.applied_index) > state.numbering.latest;
+        (is_later && state.next > 1).then_some(Ending::Restarted)
+    }
+}
+
+/// What a reader must do next.
+pub(super) enum Turn {
+    Connected(Arc<str>),
+    Disconnected(Arc<str>),
+    /// The record at the seat's position, and the number of records behind it. The reader moves the position on.
+    Record(Arc<Record>, u64),
+    /// The records below this position are only in the log.
+    Behind(u64),
+    Ended(Ending),
+}
+
+/// One reader's place in a feed.
+pub(super) struct Seat {
+    feed: Arc<Feed>,
+    id: SeatId,
+    pub position: u64,
+    /// Records below this position were stored before the reader came. They may be deleted by now, which only the log knows.
+    floor: u64,
+    /// The reader's key, and the position up to which it has slept through the records of other keys.
+    key: Option<(Arc<str>, Arc<AtomicU64>)>,
+    /// What the reader was told last.
+    pub is_connected: bool,
+    failures: u32,
+}
+
+impl Seat {
+    pub(super) fn new(feed: Arc<Feed>, position: u64, floor: u64, key: Option<Arc<str>>) -> Self {
+        let mut state = feed.0.lock();
+        state.last_seat += 1;
+        let id = (hash_of(key.as_deref()), state.last_seat);
+        let failures = if state.node.is_some() { state.failures } else { 0 };
+        drop(state);
+        Self {
+            feed,
+            id,
+            position,
+            floor,
+            key: key.map(|key| (key, Arc::default())),
+            is_connected: false,
+            failures,
+        }
+    }
+
+    pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Turn> {
+        let mut state = self.feed.0.lock();
+        if let Some((_, woken_at)) = &self.key {
+            let is_asleep = matches!(state.sleepers.get(&self.id), Some((_, Some(_))));
+            self.position = self.position.max(if is_asleep {
+                state.next
+            } else {
+                woken_at.load(Relaxed)
+            });
+        }
+        let first = state.first.max(self.floor);
+        if self.is_connected && self.position >= first {
+            let at = state
+                .records
+                .partition_point(|(position, _)| *position < self.position);
+            let mut rest = state.records.range(at..);
+            let key = self.key.as_ref().map(|(key, _)| &**key);
+            if let Some((position, record)) =
+                rest.find(|(_, record)| key.is_none() || record.key.as_deref() == key)
+            {
+                self.position = *position;
+                return Poll::Ready(Turn::Record(record.clone(), rest.len() as u64));
+            }
+            self.position = self.position.max(state.next);
+        }
+        if let Some(ending) = state.ending {
+            return Poll::Ready(Turn::Ended(ending));
+        }
+        let has_failed = std::mem::replace(&mut self.failures, state.failures) != state.failures;
+        Poll::Ready(match &state.node {
+            Some(node) if !self.is_connected => {
+                self.is_connected = true;
+                Turn::Connected(node.clone())
+            }
+            _ if has_failed => {
+                self.is_connected = false;
+                Turn::Disconnected(state.failure.clone())
+            }
+            Some(_) if self.position < first.min(state.next) => Turn::Behind(first.min(state.next)),
+            _ => {
+                let is_at_end = self.is_connected && self.position >= state.next;
+                let woken_at = self.key.as_ref().filter(|_| is_at_end).map(|(_, at)| at.clone());
+                state.sleepers.insert(self.id, (waker.clone(), woken_at));
+                return Poll::Pending;
+            }
+        })
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.feed.0.lock().sleepers.remove(&self.id);
+    }
+}

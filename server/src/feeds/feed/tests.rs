@@ -1,0 +1,135 @@
+//! Plays random lives of a feed against the list of all its records.
+
+use std::{sync::atomic::AtomicBool, task::Wake};
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use wiber_client::RecordDetails;
+
+use super::*;
+
+const KEYS: [Option<&str>; 3] = [None, Some("a"), Some("b")];
+
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+/// The offset and the key of each record.
+type Log = Vec<(u64, Option<&'static str>)>;
+
+struct Client {
+    seat: Seat,
+    from: u64,
+    key: Option<&'static str>,
+    woken: Arc<Woken>,
+    got: Vec<u64>,
+    reads: usize,
+}
+
+impl Client {
+    fn new(feed: &Arc<Feed>, from: u64, floor: u64, key: Option<&'static str>) -> Self {
+        let seat = Seat::new(feed.clone(), from, floor, key.map(Into::into));
+        Self {
+            seat,
+            from,
+            key,
+            woken: Woken(true.into()).into(),
+            got: Vec::new(),
+            reads: 0,
+        }
+    }
+
+    fn wanted(&self, log: &Log, offsets: impl RangeBounds<u64>) -> Vec<u64> {
+        let wanted = log
+            .iter()
+            .filter(|(offset, key)| offsets.contains(offset) && (self.key.is_none() || self.key == *key));
+        wanted.map(|(offset, _)| *offset).collect()
+    }
+
+    fn step(&mut self, log: &Log) {
+        match self.seat.poll_turn(&self.woken.clone().into()) {
+            Poll::Pending => self.woken.0.store(false, Relaxed),
+            Poll::Ready(Turn::Record(record, _)) => {
+                assert!(record.offset >= self.seat.floor);
+                self.got.push(record.offset);
+                self.seat.position += 1;
+            }
+            Poll::Ready(Turn::Behind(until)) => {
+                self.got.extend(self.wanted(log, self.seat.position..until));
+                (self.seat.position, self.reads) = (until, self.reads + 1);
+            }
+            Poll::Ready(_) => {}
+        }
+    }
+
+    fn finish(&mut self, log: &Log) {
+        while self.woken.0.load(Relaxed) {
+            self.step(log);
+        }
+    }
+}
+
+fn feed() -> Arc<Feed> {
+    Feed::new(Numbering::in_cluster("c".into()), 1, Some("n1".into()))
+}
+
+fn push(feed: &Feed, offset: u64, key: Option<&str>) {
+    let mut details = Box::<RecordDetails>::default();
+    (details.line.offset, details.key) = (offset, key.map(Into::into));
+    feed.push(offset, Record::new(details, None));
+}
+
+#[test]
+fn every_reader_gets_its_records_once_and_in_order() {
+    for seed in 0..300 {
+        let (mut random, feed) = (StdRng::seed_from_u64(seed), feed());
+        let (mut log, mut clients, mut next) = (Log::new(), Vec::<Client>::new(), 1);
+        for _ in 0..300 {
+            let (key, some) = (KEYS[random.random_range(0..3)], random.random_range(0..3));
+            match random.random_range(0..20) {
+                0 => clients.push(Client::new(
+                    &feed,
+                    random.random_range(1..next + 3),
+                    next + some,
+                    key,
+                )),
+                1 => feed.disconnect("lost".into()),
+                2 | 3 => feed.connect("n2".into(), next, 0),
+                4..8 => feed.drop_oldest(),
+                8..12 => {
+                    log.push((next + some, key));
+                    push(&feed, next + some, key);
+                    next += some + 1;
+                }
+                _ => clients
+                    .iter_mut()
+                    .filter(|_| random.random())
+                    .for_each(|client| client.step(&log)),
+            }
+        }
+        if feed.0.lock().node.is_none() {
+            feed.connect("n3".into(), next, 0);
+        }
+        for mut client in clients {
+            client.finish(&log);
+            assert_eq!(client.got, client.wanted(&log, client.from..), "seed {seed}");
+        }
+        assert!(feed.0.lock().sleepers.is_empty());
+    }
+}
+
+#[test]
+fn the_records_of_other_keys_cost_a_reader_nothing() {
+    let (feed, log) = (feed(), Log::new());
+    let mut client = Client::new(&feed, 1, 1, Some("a"));
+    client.finish(&log);
+    push(&feed, 1, Some("b"));
+    feed.drop_oldest();
+    assert!(!client.woken.0.load(Relaxed));
+    push(&feed, 2, Some("a"));
+    client.finish(&log);
+    assert_eq!((client.got, client.reads), (vec![2], 0));
+}

@@ -1,0 +1,241 @@
+//! One client's subscription. It finds its start, takes a seat in a feed, and leaves it when the feed cannot serve it.
+
+mod alone;
+mod paging;
+mod seated;
+mod wanted;
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, Stream, future::BoxFuture};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use wiber_client::{
+    LineError, Meter as _, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
+    tails::{EndError, TopicEnd},
+};
+
+use self::{
+    alone::Alone,
+    seated::Seated,
+    wanted::{Sharing, Wanted},
+};
+use super::{
+    Feeds,
+    event::{Event, Notice},
+    feed::Ending,
+};
+use crate::connections::Connection;
+
+/// The wait before a reader asks for its topic's end again. It is longer in a crowd.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const LONGEST_RETRY_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The events of a subscription. They end only when the cluster is replaced. A reader that is not polled delays no other.
+pub(crate) struct Reader {
+    wanted: Wanted,
+    phase: Phase,
+    cluster: Option<Arc<str>>,
+    end: Option<TopicEnd>,
+}
+
+enum Phase {
+    /// Waits for the topic's end. The result is `None` if the cluster is replaced meanwhile.
+    Opening(
+        SubscribeStart,
+        BoxFuture<'static, Option<Result<TopicEnd, EndError>>>,
+    ),
+    Seated(Seated),
+    Alone(Box<Alone>),
+    Ended,
+}
+
+impl Reader {
+    /// Returns at once, even if no node answers. What the reader holds counts towards `connection`.
+    pub(crate) fn new(
+        feeds: Arc<Feeds>,
+        connection: Arc<Connection>,
+        subscribe: &Subscribe,
+    ) -> Result<Self, LineError> {
+        let (wanted, start) = Wanted::new(feeds, connection, subscribe)?;
+        let phase = match (wanted.sharing, start) {
+            (Sharing::Topic, SubscribeStart::New | SubscribeStart::Beginning | SubscribeStart::From(_)) => {
+                opening(&wanted, start, false)
+            }
+            _ => Phase::Alone(Alone::new(&wanted, subscribe, start == SubscribeStart::New)?),
+        };
+        Ok(Self {
+            wanted,
+            phase,
+            cluster: None,
+            end: None,
+        })
+    }
+
+    /// Returns the id of the cluster to which the positions refer, from the first `Connected` on.
+    pub(crate) fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
+    /// Returns the topic's end when the reader began, or when the topic began again. Only the readers of a topic's feed know it.
+    pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
+        self.end.as_ref()
+    }
+
+    fn go_alone(&mut self, start: SubscribeStart, is_connected: bool) {
+        if self.wanted.sharing == Sharing::Topic {
+            (self.wanted.sharing, self.end) = (Sharing::Never, None);
+        }
+        let alone = Alone::new(&self.wanted, &self.wanted.subscribe(start), false);
+        let mut alone = alone.expect("the subscription was checked, and the start fits its kind");
+        alone.hides_connection = is_connected;
+        self.phase = Phase::Alone(alone);
+    }
+
+    /// Notes the client's cluster. Ends the reader and returns false if that is another one than before.
+    fn stays_in_cluster(&mut self) -> bool {
+        let now = self.wanted.feeds.tails.cluster();
+        if self.cluster.is_some() && self.cluster != now {
+            self.phase = Phase::Ended;
+            return false;
+        }
+        self.cluster = now;
+        true
+    }
+
+    fn open(&mut self, start: SubscribeStart, end: TopicEnd) -> Option<Event> {
+        if !self.stays_in_cluster() {
+            return None;
+        }
+        let Wanted { feeds, name, .. } = &self.wanted;
+        let is_current = self.cluster() == Some(&end.cluster);
+        let Some(subscribed) = is_current.then(|| feeds.of_topic(&name.0, &end)).flatten() else {
+            self.phase = opening(&self.wanted, start, true);
+            return None;
+        };
+        let (from, to) = match start {
+            SubscribeStart::From(offset) => (offset.max(1), offset.max(end.log_start_offset)),
+            SubscribeStart::New => (end.next_offset, end.next_offset),
+            _ => (end.log_start_offset, end.log_start_offset),
+        };
+        self.phase = Phase::Seated(Seated::new(subscribed, &self.wanted, to, end.next_offset));
+        self.end = Some(end);
+        (from < to).then(|| SubscriptionEvent::Skipped { from: Some(from), to }.into())
+    }
+
+    fn leave(&mut self, ending: Ending, position: u64, is_connected: bool) -> Option<Event> {
+        match ending {
+            Ending::ClusterReplaced => self.phase = Phase::Ended,
+            Ending::Dissolved => self.go_alone(self.wanted.start_at(position), is_connected),
+            Ending::Restarted => {
+                if self.wanted.sharing == Sharing::Topic {
+                    self.phase = opening(&self.wanted, SubscribeStart::From(1), false);
+                } else {
+                    self.go_alone(SubscribeStart::From(1), false);
+                }
+                let (event, restart) = (
+                    SubscriptionEvent::Skipped { from: None, to: 1 },
+                    Some(Restart::Topic),
+                );
+                return Some(Event::Notice(Box::new(Notice { event, restart })));
+            }
+        }
+        None
+    }
+
+    /// Returns an event of the reader's own subscription, unless it only moves the reader on.
+    fn pass(&mut self, event: Event, is_hidden: bool) -> Option<Event> {
+        let Event::Notice(notice) = &event else {
+            return Some(event);
+        };
+        match notice.event {
+            SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => Some(event),
+            _ if !self.stays_in_cluster() => None,
+            // The node has turned a time into an offset.
+            SubscriptionEvent::Connected { next_offset, .. } if self.wanted.sharing == Sharing::Topic => {
+                self.phase = opening(&self.wanted, SubscribeStart::From(next_offset), false);
+                None
+            }
+            SubscriptionEvent::Connected { .. } | SubscriptionEvent::ConnectedAfter { .. } if is_hidden => {
+                None
+            }
+            _ => Some(event),
+        }
+    }
+
+    /// Returns the next event, or `None` after a step that the client does not see.
+    fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        match &mut self.phase {
+            Phase::Opening(start, asking) => match (*start, ready!(asking.poll_unpin(context))) {
+                (start, Some(Ok(end))) => return Poll::Ready(self.open(start, end)),
+                (start, Some(Err(EndError::Unavailable(reason)))) => {
+                    self.phase = opening(&self.wanted, start, true);
+                    return Poll::Ready(Some(SubscriptionEvent::Disconnected { reason }.into()));
+                }
+                (start, Some(Err(EndError::Refused(_)))) => self.go_alone(start, false),
+                (_, None) => self.phase = Phase::Ended,
+            },
+            Phase::Seated(seated) => {
+                let next = ready!(seated.poll_next(&self.wanted, context));
+                let (position, is_connected) = (seated.seat.position, seated.seat.is_connected);
+                return Poll::Ready(
+                    next.map_or_else(|ending| self.leave(ending, position, is_connected), Some),
+                );
+            }
+            Phase::Alone(alone) => match alone.poll_next(&self.wanted, context) {
+                Poll::Ready(Some(event)) => {
+                    let is_hidden = std::mem::take(&mut alone.hides_connection);
+                    return Poll::Ready(self.pass(event, is_hidden));
+                }
+                Poll::Ready(None) => self.phase = Phase::Ended,
+                Poll::Pending => match alone.seat(&self.wanted, self.cluster.as_deref()) {
+                    Some(seated) => self.phase = Phase::Seated(seated),
+                    None => return Poll::Pending,
+                },
+            },
+            Phase::Ended => {}
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl Stream for Reader {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        while !matches!(self.phase, Phase::Ended) {
+            if let Some(event) = ready!(self.poll_step(context)) {
+                return Poll::Ready(Some(event));
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+fn opening(wanted: &Wanted, start: SubscribeStart, is_retry: bool) -> Phase {
+    let (feeds, topic) = (wanted.feeds.clone(), wanted.name.0.clone());
+    let pause =
+        is_retry.then(|| LONGEST_RETRY_INTERVAL.min(RETRY_INTERVAL * wanted.connection.backoff_factor()));
+    let recreated = feeds.cluster.recreated();
+    let asking = async move {
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+        feeds.tails.end_of(&topic).await
+    };
+    // A task asks, so that a reader that is not polled blocks no place in the queue of questions.
+    let asking = AbortOnDropHandle::new(tokio::spawn(asking));
+    let answer = async {
+        tokio::select! {
+            biased;
+            () = recreated => None,
+            end = asking => end.ok(),
+        }
+    };
+    Phase::Opening(start, answer.boxed())
+}

@@ -1,0 +1,105 @@
+//! A reader with a subscription of its own. The reader of a pattern has one until it is at the end of the log.
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use async_stream::stream;
+use futures_util::{StreamExt as _, stream::BoxStream};
+use wiber_client::{Detailed, LineError, Restart, Subscribe, SubscriptionEvent};
+
+use super::{
+    seated::Seated,
+    wanted::{Sharing, Wanted},
+};
+use crate::feeds::event::{Event, Notice, Record};
+
+pub(super) struct Alone {
+    events: BoxStream<'static, Event>,
+    /// Whether the client was connected before, so that a first `Connected` is no news.
+    pub hides_connection: bool,
+    /// The node and the position, while connected.
+    place: Option<(Arc<str>, u64)>,
+    /// Whether the reader may start a feed. A feed reads at full speed, so it must not begin far from the end.
+    is_near_end: bool,
+    /// A record that was published after this time is near the end. A wrong clock only changes when the sharing begins.
+    began_us: i64,
+}
+
+impl Alone {
+    pub(super) fn new(
+        wanted: &Wanted,
+        subscribe: &Subscribe,
+        is_near_end: bool,
+    ) -> Result<Box<Self>, LineError> {
+        let mut subscription = wanted.client().subscribe_to(subscribe)?;
+        let events = stream! {
+            loop {
+                yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
+                    // `recreated` misses a new cluster as long as a node of the old one runs.
+                    (_, Some(Restart::Cluster { .. })) => return,
+                    (Detailed::Record(record), _) => Event::Record(Record::new(record, None)),
+                    (Detailed::Live, _) => Event::Live,
+                    (Detailed::Other(event), restart) => Event::Notice(Box::new(Notice { event, restart })),
+                };
+            }
+        };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Box::new(Self {
+            events: events.take_until(wanted.feeds.cluster.recreated()).boxed(),
+            hides_connection: false,
+            place: None,
+            is_near_end,
+            began_us: now.as_micros().try_into().unwrap_or(i64::MAX),
+        }))
+    }
+
+    /// Returns `None` when the cluster is replaced.
+    pub(super) fn poll_next(&mut self, wanted: &Wanted, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        let event = ready!(self.events.poll_next_unpin(context));
+        match (&event, &mut self.place) {
+            (Some(Event::Record(record)), Some((_, position))) => {
+                *position = 1 + if wanted.sharing == Sharing::Topics {
+                    record.logical_time
+                } else {
+                    record.offset
+                };
+                self.is_near_end |= record.corrected_us >= self.began_us;
+            }
+            (Some(Event::Notice(notice)), place) => match &notice.event {
+                SubscriptionEvent::Connected { node, next_offset } => {
+                    *place = Some((node.as_str().into(), *next_offset));
+                }
+                SubscriptionEvent::ConnectedAfter { node, logical_time } => {
+                    *place = Some((node.as_str().into(), logical_time.saturating_add(1)));
+                }
+                SubscriptionEvent::Skipped { .. } => (*place, self.is_near_end) = (None, false),
+                SubscriptionEvent::Disconnected { .. } => *place = None,
+                SubscriptionEvent::Lagging { .. } | SubscriptionEvent::Record(_) => {}
+            },
+            _ => {}
+        }
+        Poll::Ready(event)
+    }
+
+    /// Returns a seat in the pattern's feed, if the reader has caught up with it.
+    pub(super) fn seat(&self, wanted: &Wanted, cluster: Option<&str>) -> Option<Seated> {
+        let is_pattern = matches!(wanted.sharing, Sharing::Keys | Sharing::Topics);
+        let (node, position) = self.place.clone().filter(|_| is_pattern)?;
+        let subscribed = if self.is_near_end {
+            let subscribe = wanted.subscribe(wanted.start_at(position));
+            wanted
+                .feeds
+                .of_pattern(wanted.name.clone(), &subscribe, position, node)?
+        } else {
+            wanted.feeds.find(&wanted.name)?
+        };
+        subscribed.feed.is_reached_by(cluster, position).then(|| {
+            let mut seated = Seated::new(subscribed, wanted, position, position);
+            seated.seat.is_connected = true;
+            seated
+        })
+    }
+}

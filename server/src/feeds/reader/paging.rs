@@ -1,0 +1,126 @@
+//! Loads the records that a single reader holds, when the budget of the clients' connections has room for them.
+
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use tokio::time::sleep;
+use wiber_client::{Consistency, Holding, Meter as _, Need, Read, ReadError, ReadFrom};
+
+use super::wanted::Wanted;
+use crate::{
+    connections::{Charge, Connection},
+    feeds::{event::Record, feed::Feed},
+};
+
+const PAGE_BYTES: usize = 128 << 10;
+/// The size of a page while memory is scarce. A record of a feed up to this size needs no room.
+pub(super) const SMALL_BYTES: usize = 4 << 10;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) struct Page {
+    pub records: std::vec::IntoIter<Arc<Record>>,
+    /// The position behind the page, and the number of offsets from there to the topic's end.
+    pub next: u64,
+    pub behind: u64,
+    _charge: Charge,
+}
+
+pub(super) enum Paged {
+    Records(Box<Page>),
+    /// The records below this offset are deleted.
+    Deleted(u64),
+    Failed(String),
+    /// The feed has changed meanwhile, and knows what comes next.
+    Obsolete,
+}
+
+fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behind: u64) -> Paged {
+    Paged::Records(Box::new(Page {
+        _charge: connection.charge(records.iter().map(|record| record.bytes).sum()),
+        records: records.into_iter(),
+        next,
+        behind,
+    }))
+}
+
+/// Waits for room for the reader's copy of a large record. The feed may drop the record meanwhile.
+pub(super) async fn admit(connection: Arc<Connection>, record: Weak<Record>, position: u64) -> Paged {
+    let _room = when_reading(&connection, || connection.room(Need::Record)).await;
+    record.upgrade().map_or(Paged::Obsolete, |record| {
+        page(&connection, vec![record], position + 1, 0)
+    })
+}
+
+/// Acquires something at a time when the client has taken its earlier records. A client can have many readers.
+async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
+    loop {
+        if let Some(pause) = connection.pause() {
+            pause.await;
+        }
+        let acquired = acquire().await;
+        if connection.pause().is_none() {
+            return acquired;
+        }
+    }
+}
+
+/// Reads the first page of `offsets` from the log.
+pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -> Paged {
+    let turn = when_reading(&wanted.connection, || wanted.feeds.read_turns.acquire()).await;
+    let mut reason = String::new();
+    // A local read needs no majority. If its node is behind the feed's, the strong read waits for it or finds another one.
+    for consistency in [Consistency::Local, Consistency::Strong] {
+        match Box::pin(read_once(&wanted, &feed, &offsets, consistency)).await {
+            Ok(Some(paged)) => return paged,
+            Ok(None) => "no node has the next records yet".clone_into(&mut reason),
+            Err(error) => reason = error.to_string(),
+        }
+        if feed.has_ended() {
+            return Paged::Obsolete;
+        }
+    }
+    drop(turn);
+    sleep(RETRY_INTERVAL).await;
+    Paged::Failed(reason)
+}
+
+/// Returns `None` if the node is behind, or has another topic of this name.
+async fn read_once(
+    wanted: &Wanted,
+    feed: &Feed,
+    offsets: &Range<u64>,
+    consistency: Consistency,
+) -> Result<Option<Paged>, ReadError> {
+    let (connection, topic, tails) = (&wanted.connection, &*wanted.name.0, &wanted.feeds.tails);
+    let room = connection.room(Need::Page).await;
+    let read = Read::new(topic, ReadFrom::Offset(offsets.start))
+        .limit(offsets.end - offsets.start)
+        .max_bytes(if connection.is_scarce(Holding::Queued) {
+            SMALL_BYTES
+        } else {
+            PAGE_BYTES
+        })
+        .consistency(consistency);
+    let read = wanted.key.as_deref().into_iter().fold(read, Read::key);
+    let (found, source) = match tails.page(&read).await {
+        Err(ReadError::OffsetOutOfRange { .. }) => {
+            drop(room);
+            let end = tails.end_of(topic).await;
+            let end = end.map_err(|error| ReadError::Unavailable(error.to_string()))?;
+            let is_deleted =
+                end.log_start_offset > offsets.start && feed.numbering().holds_at(&end.cluster, end.origin);
+            return Ok(is_deleted.then_some(Paged::Deleted(end.log_start_offset)));
+        }
+        other => other?,
+    };
+    // A node that cannot tell the origin has a log format in which no topic begins again.
+    let is_same_topic = source.is_none_or(|(cluster, origin)| feed.numbering().holds_at(&cluster, origin));
+    let next = found.next_offset.min(offsets.end);
+    let records = found.records.into_iter().filter(|record| record.offset < next);
+    let records = records.map(|record| Record::new(record.into(), None)).collect();
+    let behind = (found.high_watermark + 1).saturating_sub(next);
+    Ok((is_same_topic && next > offsets.start).then(|| page(connection, records, next, behind)))
+}

@@ -1,0 +1,148 @@
+//! A reader in a feed. It takes the feed's records, and pages of the log for those that the feed lacks.
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use wiber_client::{Holding, Meter as _, SubscriptionEvent};
+
+use super::{
+    paging::{self, Page, Paged},
+    wanted::{Sharing, Wanted},
+};
+use crate::feeds::{
+    Subscribed,
+    event::Event,
+    feed::{Ending, Seat, Turn},
+};
+
+/// As at a node, a reader that is more than this many records behind is told so, at most once in the interval.
+const LAG_RECORDS: u64 = 4_096;
+const LAG_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Seated {
+    pub seat: Seat,
+    subscribed: Arc<Subscribed>,
+    /// A task loads each page, because a reader that is not polled must hold no turn and no reservation.
+    loading: Option<AbortOnDropHandle<Paged>>,
+    page: Option<Box<Page>>,
+    lag_told_at: Option<Instant>,
+}
+
+impl Seated {
+    pub(super) fn new(subscribed: Arc<Subscribed>, wanted: &Wanted, position: u64, floor: u64) -> Self {
+        Self {
+            seat: Seat::new(subscribed.feed.clone(), position, floor, wanted.key.clone()),
+            subscribed,
+            loading: None,
+            page: None,
+            lag_told_at: None,
+        }
+    }
+
+    /// Returns the next event, or why the reader must leave.
+    pub(super) fn poll_next(
+        &mut self,
+        wanted: &Wanted,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Event, Ending>> {
+        loop {
+            if let Some(record) = self.page.as_mut().and_then(|page| page.records.next()) {
+                self.page.take_if(|page| page.records.len() == 0);
+                return Poll::Ready(Ok(Event::Record(record)));
+            }
+            let event = if let Some(loading) = &mut self.loading {
+                let paged = ready!(loading.poll_unpin(context));
+                self.loading = None;
+                self.take_page(paged.unwrap_or_else(|error| Paged::Failed(error.to_string())))
+            } else {
+                let turn = ready!(self.seat.poll_turn(context.waker()));
+                self.take_turn(wanted, turn)?
+            };
+            if let Some(event) = event {
+                return Poll::Ready(Ok(event));
+            }
+        }
+    }
+
+    fn take_turn(&mut self, wanted: &Wanted, turn: Turn) -> Result<Option<Event>, Ending> {
+        let position = self.seat.position;
+        Ok(Some(match turn {
+            Turn::Record(record, behind) => {
+                if let Some(lagging) = self.lagging(behind) {
+                    return Ok(Some(lagging));
+                }
+                if record.bytes > paging::SMALL_BYTES && wanted.connection.is_scarce(Holding::Queued) {
+                    self.load(paging::admit(
+                        wanted.connection.clone(),
+                        Arc::downgrade(&record),
+                        position,
+                    ));
+                    return Ok(None);
+                }
+                self.seat.position += 1;
+                Event::Record(record)
+            }
+            Turn::Behind(until) if wanted.sharing == Sharing::Topic => {
+                self.load(paging::read(
+                    wanted.clone(),
+                    self.subscribed.feed.clone(),
+                    position..until,
+                ));
+                return Ok(None);
+            }
+            Turn::Behind(_) => return Err(Ending::Dissolved),
+            Turn::Ended(ending) => return Err(ending),
+            Turn::Connected(node) if wanted.sharing == Sharing::Topics => SubscriptionEvent::ConnectedAfter {
+                node: node.to_string(),
+                logical_time: position - 1,
+            }
+            .into(),
+            Turn::Connected(node) => SubscriptionEvent::Connected {
+                node: node.to_string(),
+                next_offset: position,
+            }
+            .into(),
+            Turn::Disconnected(reason) => SubscriptionEvent::Disconnected {
+                reason: reason.to_string(),
+            }
+            .into(),
+        }))
+    }
+
+    fn load(&mut self, loading: impl Future<Output = Paged> + Send + 'static) {
+        self.loading = Some(AbortOnDropHandle::new(tokio::spawn(loading)));
+    }
+
+    fn take_page(&mut self, paged: Paged) -> Option<Event> {
+        let event = match paged {
+            Paged::Records(page) => {
+                let behind = page.behind;
+                self.seat.position = page.next;
+                self.page = Some(page).filter(|page| page.records.len() > 0);
+                return self.lagging(behind);
+            }
+            Paged::Deleted(to) => {
+                let from = Some(std::mem::replace(&mut self.seat.position, to));
+                SubscriptionEvent::Skipped { from, to }
+            }
+            Paged::Failed(reason) => SubscriptionEvent::Disconnected { reason },
+            Paged::Obsolete => return None,
+        };
+        self.seat.is_connected = false;
+        Some(event.into())
+    }
+
+    fn lagging(&mut self, records: u64) -> Option<Event> {
+        let is_due = records > LAG_RECORDS && self.lag_told_at.is_none_or(|at| at.elapsed() >= LAG_INTERVAL);
+        is_due.then(|| {
+            self.lag_told_at = Some(Instant::now());
+            SubscriptionEvent::Lagging { records }.into()
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Which records a reader wants, and which feed can have them.
+
+use std::sync::Arc;
+
+use wiber_client::{Client, LineError, Subscribe, SubscribeStart};
+use wiber_protocol::{jobs::RESULTS_PREFIX, line::Keys};
+
+use crate::{
+    connections::Connection,
+    feeds::{Feeds, Name},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// One topic, or one key of it.
+    Topic,
+    /// A pattern of keys in one topic.
+    Keys,
+    /// A pattern of topics. Its positions are Lamport times.
+    Topics,
+    Never,
+}
+
+#[derive(Clone)]
+pub(super) struct Wanted {
+    pub feeds: Arc<Feeds>,
+    pub connection: Arc<Connection>,
+    pub sharing: Sharing,
+    pub name: Name,
+    pub key: Option<Arc<str>>,
+}
+
+impl Wanted {
+    pub(super) fn new(
+        feeds: Arc<Feeds>,
+        connection: Arc<Connection>,
+        subscribe: &Subscribe,
+    ) -> Result<(Self, SubscribeStart), LineError> {
+        let mut wanted = Self {
+            feeds,
+            connection,
+            sharing: Sharing::Never,
+            name: Name::default(),
+            key: None,
+        };
+        let Some((pattern, keys, start)) = subscribe.shareable()? else {
+            return Ok((wanted, SubscribeStart::New));
+        };
+        wanted.name.0 = pattern.as_str().into();
+        (wanted.sharing, wanted.key, wanted.name.1) = match keys.filter(|keys| !keys.is_all()) {
+            None if pattern.is_literal() => (Sharing::Topic, None, None),
+            None => (Sharing::Topics, None, None),
+            // A node makes the result of a job for each subscriber of its key. The topic does not have it.
+            Some(_) if pattern.as_str().starts_with(RESULTS_PREFIX) => (Sharing::Never, None, None),
+            Some(Keys::One(key)) => (Sharing::Topic, Some(key.into()), None),
+            Some(keys) => (Sharing::Keys, None, Some(keys.as_str().into())),
+        };
+        Ok((wanted, start))
+    }
+
+    pub(super) fn client(&self) -> Client {
+        self.feeds.client.metered(self.connection.clone())
+    }
+
+    pub(super) fn start_at(&self, position: u64) -> SubscribeStart {
+        match self.sharing {
+            Sharing::Topics => SubscribeStart::After(position - 1),
+            _ => SubscribeStart::From(position),
+        }
+    }
+
+    pub(super) fn subscribe(&self, start: SubscribeStart) -> Subscribe {
+        let all = Subscribe::new(&*self.name.0).start(start);
+        match (&self.key, &self.name.1) {
+            (Some(key), _) => all.key(&**key),
+            (_, Some(keys)) => all.keys(keys),
+            _ => all,
+        }
+    }
+}

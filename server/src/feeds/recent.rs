@@ -1,0 +1,50 @@
+//! Bounds the records of all feeds together. The oldest record goes first, whether or not every reader has had it.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_client::RecordDetails;
+
+use super::{event::Record, feed::Feed};
+
+/// Beyond these limits, a reader gets a record from the log.
+const MAX_BYTES: usize = 32 << 20;
+const MAX_AGE: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Recent {
+    /// The feed of each record, and when the record arrived.
+    arrivals: Mutex<VecDeque<(Arc<Feed>, Instant)>>,
+    bytes: Arc<AtomicUsize>,
+}
+
+impl Recent {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
+    pub(super) fn add(&self, feed: &Arc<Feed>, position: u64, details: Box<RecordDetails>) {
+        let now = Instant::now();
+        feed.push(position, Record::new(details, Some(self.bytes.clone())));
+        self.trim(now);
+        self.arrivals.lock().push_back((feed.clone(), now));
+    }
+
+    pub(super) fn trim(&self, now: Instant) {
+        let mut arrivals = self.arrivals.lock();
+        while let Some((feed, at)) = arrivals.front()
+            && (self.bytes() > MAX_BYTES || now - *at > MAX_AGE)
+        {
+            feed.drop_oldest();
+            arrivals.pop_front();
+        }
+    }
+}

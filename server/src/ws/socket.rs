@@ -1,0 +1,118 @@
+//! An open WebSocket. It holds no buffer while it is idle.
+
+use std::{
+    future::poll_fn,
+    mem::MaybeUninit,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf},
+    time::{sleep, timeout},
+};
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+
+use super::framing::{self, Decoder, Received, Violation};
+use crate::connections::Connection;
+
+const READ_BYTES: usize = 4 << 10;
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(crate) struct Socket {
+    stream: TokioIo<Upgraded>,
+    pub(crate) connection: Arc<Connection>,
+    decoder: Decoder,
+    /// The queued frames, and how much of them is written.
+    out: Vec<u8>,
+    written_bytes: usize,
+}
+
+impl Socket {
+    pub(super) fn new(stream: Upgraded, connection: Arc<Connection>, max_message_bytes: usize) -> Self {
+        Self {
+            stream: TokioIo::new(stream),
+            connection,
+            decoder: Decoder::new(max_message_bytes),
+            out: Vec::new(),
+            written_bytes: 0,
+        }
+    }
+
+    pub(super) fn max_message_bytes(&self) -> usize {
+        self.decoder.max_bytes
+    }
+
+    /// Raises the limit for the size of a message.
+    pub(crate) fn set_max_bytes(&mut self, bytes: usize) {
+        self.decoder.max_bytes = self.decoder.max_bytes.max(bytes);
+    }
+
+    /// Waits for the next frame. Returns `None` if the connection is lost. Cancel safe.
+    pub(crate) async fn receive(&mut self) -> Option<Result<Received, Violation>> {
+        poll_fn(|context| self.poll_receive(context)).await
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Received, Violation>>> {
+        loop {
+            if let Some(received) = self.decoder.take().transpose() {
+                return Poll::Ready(Some(received));
+            }
+            let mut bytes = [MaybeUninit::uninit(); READ_BYTES];
+            let mut bytes = ReadBuf::uninit(&mut bytes);
+            if ready!(Pin::new(&mut self.stream).poll_read(context, &mut bytes)).is_err()
+                || bytes.filled().is_empty()
+            {
+                return Poll::Ready(None);
+            }
+            self.decoder.buffer().extend_from_slice(bytes.filled());
+        }
+    }
+
+    pub(crate) fn queue_text(&mut self, text: &[u8]) {
+        framing::write(OpCode::Data(Data::Text), text, &mut self.out);
+    }
+
+    pub(crate) fn queue_binary(&mut self, bytes: &[u8]) {
+        framing::write(OpCode::Data(Data::Binary), bytes, &mut self.out);
+    }
+
+    pub(super) fn queue_ping(&mut self) {
+        framing::write(OpCode::Control(Control::Ping), &[], &mut self.out);
+    }
+
+    pub(crate) fn queue_pong(&mut self, data: &[u8]) {
+        framing::write(OpCode::Control(Control::Pong), data, &mut self.out);
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Sends the queued frames, which count towards the budget meanwhile. Returns `None` if the connection is lost. Cancel safe.
+    pub(crate) async fn flush(&mut self) -> Option<()> {
+        let _charge = self.connection.charge(self.out.len());
+        while self.written_bytes < self.out.len() {
+            let written = self.stream.write(&self.out[self.written_bytes..]).await;
+            self.written_bytes += written.ok().filter(|bytes| *bytes > 0)?;
+        }
+        (self.out, self.written_bytes) = (Vec::new(), 0);
+        self.stream.flush().await.ok()
+    }
+
+    /// Sends the queued frames and a close frame, unless the client does not read.
+    pub(crate) async fn close(&mut self, code: u16, reason: &str) {
+        let payload = [&code.to_be_bytes(), reason.as_bytes()].concat();
+        framing::write(OpCode::Control(Control::Close), &payload, &mut self.out);
+        // An error is ignored, because the connection is closed next.
+        let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
+        if CloseCode::from(code) == CloseCode::Size {
+            // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
+            sleep(CLOSE_TIMEOUT).await;
+        }
+    }
+}
