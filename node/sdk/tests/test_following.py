@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from conftest import Start
 from fleet import WORKERS, Fleet
-from nodes import Nodes, wait_for
+from nodes import SDK, Nodes, wait_for
 from wiber import Client, outbox
 
 slow = pytest.mark.skipif("WIBER_FOLLOWING" not in os.environ, reason="./dev trials runs it")
@@ -138,6 +138,16 @@ def test_programs_without_a_login_end_when_tls_is_required(fleet: Fleet) -> None
     assert fleet.programs["writer"].await_end() == 1
     fleet.programs["relay"].await_line("the outbox is not relayed: unauthorized")
     assert fleet.programs["relay"].await_end() == 1
+
+
+@slow
+def test_a_denied_relay_in_typescript_ends_only_if_it_is_awaited(fleet: Fleet, start: Start) -> None:
+    fleet.place("a")
+    secure(fleet)
+    fleet.start()
+    code = f'const {{ Relay, adapter }} = require("{SDK}/typescript/dist/outbox.js"); new Relay(adapter(() => []))'
+    embedded, awaited = (start("node", "-e", code + end, WIBER_ADDR=fleet.addresses()) for end in ("", ".wait()"))
+    assert awaited.await_end() == 1 and embedded.process.poll() is None
 
 
 @slow

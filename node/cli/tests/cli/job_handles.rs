@@ -257,3 +257,17 @@ async fn an_older_format_does_plain_jobs_and_names_the_switch_for_the_rest() -> 
     assert_eq!(first.result(TIMEOUT).await?, "a");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_handler_gets_a_large_text_with_many_control_characters() -> Checked {
+    let cluster = Cluster::start_with(1, "limits: { max_message: 8MiB }\n");
+    let client = client(&cluster);
+    let job = client.enqueue("q", NewJob::new("a\0".repeat(600_000))).await?;
+    let count = async |job: wiber_client::RecordDetails| Ok(job.text.len().to_string());
+    let worker = client.group("q", "workers").worker();
+    tokio::select! {
+        result = job.result(TIMEOUT) => assert_eq!(result?, "1200000"),
+        ended = Box::pin(worker.run(count)) => panic!("the worker has ended: {ended:?}"),
+    }
+    Ok(())
+}

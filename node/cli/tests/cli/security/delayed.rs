@@ -23,6 +23,19 @@ async fn only_the_delayed_job_of_another_user_needs_manage() {
         ("admin", "CANCEL orders.eu s --own", "ERR forbidden"),
         ("admin", "CANCEL orders.eu a --own", "OK cancelled"),
         ("admin", "CANCEL orders.eu s", "OK cancelled"),
+        ("admin", &enqueue("b --unique theirs"), "OK"),
+        ("shop", &enqueue("c --unique mine"), "OK"),
+        (
+            "shop",
+            "SEARCH orders.eu --unique theirs --cancel",
+            "ERR forbidden",
+        ),
+        ("shop", "JOB orders.eu b --cancel --kill", "ERR forbidden"),
+        (
+            "shop",
+            "SEARCH orders.eu --unique mine --cancel",
+            r#"OK steered {"count":1"#,
+        ),
     ] {
         let connector = cluster.stranger().login(cluster.credentials(user));
         let mut stream = connector
