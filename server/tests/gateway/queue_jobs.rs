@@ -89,7 +89,7 @@ fn a_unique_name_finds_and_cancels_a_started_job_with_its_successor() {
     ] {
         assert_eq!(found(&format!("&state={state}")), json!([id]));
     }
-    post(&home, "/cancel", &json!({"unique": ""}), 400);
+    post(&home, "/cancel", &json!({"unique": ""}), 422);
     assert_eq!(post(&home, "/cancel", &json!({"unique": "r-1"}), 200)["count"], 2);
     assert_eq!(found(""), json!([]));
     assert_eq!(

@@ -143,6 +143,7 @@ class Client:
 
         To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
         """
+        warn_of_results(topic)
         where = {"last": int(limit)} if start is None else {"from": int(start), "limit": int(limit)}
         if before is not None:
             if start is not None:
