@@ -41,8 +41,7 @@ const SHOWN_SUBJECTS: [&str; 4] = [
 ];
 
 /// The values of these names can be a part of a message, or a secret.
-const SECRET_NAMES: &str =
-    "filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token";
+const SECRET_NAMES: &str = "filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token unique";
 
 /// Who has sent a request, and from where.
 #[derive(Clone, Debug, Default)]
@@ -268,6 +267,7 @@ mod tests {
             "a=… b[keys]=… filter_subject=… find=… kind=… lanes=1"
         );
         assert_eq!(listed_json(br#"{"kind":"cut"}"#).unwrap(), "kind=cut");
+        assert_eq!(listed_json(br#"{"unique":"ada"}"#).unwrap(), "unique=…");
         let deletion = listed_json(br#"{"subject":"$JS.API.CONSUMER.DELETE.S.c"}"#);
         assert_eq!(deletion.unwrap(), "subject=$JS.API.CONSUMER.DELETE.S.c");
     }
