@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import wiber
-from centrifuge import Client, PublicationContext, SubscriptionEventHandler
+from centrifuge import Client, PublicationContext, SubscriptionEventHandler  # type: ignore[import-untyped]
 from conftest import Start
 from nodes import BINARIES, PATIENCE, Nodes
 
 SECRET = "s" * 32
 
 
-class User(SubscriptionEventHandler):
+class User(SubscriptionEventHandler):  # type: ignore[misc]
     def __init__(self, url: str, tls: ssl.SSLContext, name: str, use_protobuf: bool) -> None:
         token = wiber.user_token(name, SECRET)
         self.client = Client(url, token=token, use_protobuf=use_protobuf, ssl_context=tls, timeout=PATIENCE)

@@ -159,7 +159,7 @@ impl Roster {
                         offset: 0,
                         tags: [("event".to_owned(), "typing".to_owned())].into(),
                     })
-                })
+                });
             }
             Event::News { user, news } => {
                 let letter = |frame| Letter::About((*news.channel).into(), frame);

@@ -132,7 +132,9 @@ impl Store {
             return Err(Refusal::UNAVAILABLE);
         }
         let current = current.to_string();
-        if matches!(start, Start::After(1..) | Start::Before(1..)) && !epoch.is_empty() && epoch != current {
+        let is_foreign =
+            matches!(start, Start::After(1..) | Start::Before(1..)) && !epoch.is_empty() && epoch != current;
+        if is_foreign || matches!(start, Start::After(offset) if offset > page.high_watermark) {
             return Err(Refusal::UNRECOVERABLE);
         }
         let may_have_more = match start {

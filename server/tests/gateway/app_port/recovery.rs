@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::rig::{DM, Rig, User, token};
+use crate::home::Home;
 
 /// Subscribes on a new socket. Returns `recovered`, `offset` and `end` of the answer.
 fn recover(rig: &Rig, offset: u64, epoch: &Value) -> (Value, User) {
@@ -83,20 +84,35 @@ fn the_first_record_of_a_channel_comes_after_its_epoch() {
 #[test]
 fn a_deletion_that_overtakes_a_slow_reader_ends_its_subscription() {
     let rig = Rig::new(&["--send-timeout", "600", "--app-limit", "reads=10000"]);
-    rig.publish(DM, "first");
-    let mut ada = rig.user("ada", &json!({}));
-    let epoch = ada.subscribe(DM).unwrap()["epoch"].take();
-    for _ in 0..40 {
+    for _ in 0..12 {
         rig.publish(DM, &"x".repeat(500_000));
     }
-    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":41}"#);
-    for offset in 1..40 {
+    let mut ada = rig.user("ada", &json!({}));
+    let epoch = ada
+        .ask("subscribe", &json!({"channel": DM, "recover": true}))
+        .unwrap()["epoch"]
+        .take();
+    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":12}"#);
+    for offset in 0..11 {
         let push = ada.push();
         if push["unsubscribe"]["code"] == 2500 {
-            assert_eq!(recover(&rig, offset, &epoch).0, json!([false, 41, 41]));
+            assert_eq!(recover(&rig, offset, &epoch).0, json!([false, 12, 12]));
             return;
         }
         assert_eq!(push["pub"]["offset"], offset + 1);
     }
-    panic!("the gateway has kept 20 MB for one reader");
+    panic!("the gateway has read 5 MB ahead of one reader");
+}
+
+#[test]
+fn without_a_majority_nothing_is_final_and_no_loss_is_reported() {
+    let rig = Rig::of(Home::without_gateway(2), 4_096, &[]);
+    let mut ada = rig.user("ada", &json!({}));
+    rig.backend("POST", "/api/nodes/n2/kill", "");
+    ada.socket.send(
+        &json!({"id": 1, "subscribe": {"channel": DM, "recover": true, "offset": 1, "epoch": "e"}})
+            .to_string(),
+    );
+    assert_eq!(rig.stranger().connect(&token("bob", &json!({}))), Err(3004));
+    assert_eq!(ada.answer("subscribe"), Err(100));
 }
