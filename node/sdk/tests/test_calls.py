@@ -180,8 +180,9 @@ def some_call(pick: random.Random, leaves: dict[Any, list[Any]]) -> tuple[Any, l
             named.append((name, make()))
     names: dict[str, Any] = {"__name__": "app"}
     exec(f"def function{inspect.Signature(parameters)}: return locals()", names)  # noqa: S102
-    (function := names["function"]).__annotations__ = hints
+    function = names["function"]
     decorated = functools.wraps(function)(lambda *args, **kwargs: (args, kwargs, function(*args, **kwargs)))
+    function.__annotations__ = decorated.__annotations__ = hints
     return pick.choice([function, decorated]), args, dict(pick.sample(named, len(named)))
 
 

@@ -61,5 +61,6 @@ def traceback_of(stack: Stack) -> TracebackType | None:
     traceback = None
     for file, line, name in stack:
         code = blank.__code__.replace(co_filename=file, co_name=name, co_firstlineno=line)
-        traceback = TracebackType(traceback, FunctionType(code, {})().gi_frame, -1, line)
+        # Sentry shows the source only of a frame whose globals have this key.
+        traceback = TracebackType(traceback, FunctionType(code, {"__name__": None})().gi_frame, -1, line)
     return traceback
