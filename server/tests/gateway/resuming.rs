@@ -71,7 +71,7 @@ fn another_cluster_sends_no_record() {
     for path in &paths {
         assert_eq!(first(&home, path)["event"], "ended", "{path}");
     }
-    assert_eq!(home.get("/api/groups/t/g").status, 404);
+    assert!(!home.get("/api/groups").text().contains(r#""group":"g""#));
     let request = format!("GET /api/events/t?{position}");
     let events = read_answer(&mut send(home.port, &request, ""), &request);
     assert!(events.text().contains("event: ended") && !events.text().contains("fresh"));
@@ -104,7 +104,7 @@ fn a_topic_that_began_again_is_reported_and_read_from_its_start() {
     }
     read_until(
         &mut send(home.port, &format!("GET /api/events/t?{}", positions[0]), ""),
-        "began at offset 1",
+        "event: skipped",
     );
 }
 
