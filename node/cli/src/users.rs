@@ -20,14 +20,14 @@ enum Action {
     #[command(after_help = exit_codes!("if the removal is stored", "if not, or if the result is unknown"))]
     Remove {
         /// The claim `sub` of the user's tokens
-        #[arg(value_parser = person)]
+        #[arg(id = "name", value_name = "NAME", value_parser = person)]
         user: String,
     },
     /// Delete all conversations of a user, with the messages and read markers of both sides
     #[command(after_help = exit_codes!("if all are deleted", "if some may be left"))]
     Erase {
         /// Whose conversations to delete
-        #[arg(value_parser = person)]
+        #[arg(id = "name", value_name = "NAME", value_parser = person)]
         user: String,
         /// Confirm the deletion
         #[arg(long)]
