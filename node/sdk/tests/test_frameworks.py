@@ -32,6 +32,7 @@ import gevent
 
 @queue.task
 async def nap() -> None:
+    gevent.sleep(0.01)  # The other loop runs its tasks in the middle of this one.
     await asyncio.sleep(0.01)
 
 async def main():

@@ -2,6 +2,7 @@
 
 There a thread is a greenlet, but asyncio notes the running loop for the whole system thread. All other greenlets would
 see it: Django would refuse their queries, and `asyncio.run` would fail. So each switch of greenlets swaps that note.
+From Python 3.14 on, the same holds for the running task.
 """
 
 import asyncio
@@ -15,16 +16,20 @@ def is_patched() -> bool:
     return bool(monkey and monkey.is_module_patched("threading"))
 
 
+def _swap_task(loop: asyncio.AbstractEventLoop | None, task: object) -> object:
+    return vars(asyncio.tasks)["_swap_current_task"](loop, task) if loop and sys.version_info >= (3, 14) else None
+
+
 class Greenlets:
     """The greenlets that run event loops."""
 
     def __init__(self) -> None:
-        #: The running loop that each saw last. All other greenlets share the key `None`.
-        self._seen: dict[Any, asyncio.AbstractEventLoop | None] = {None: None}
+        #: The running loop and task that each saw last. All other greenlets share the key `None`.
+        self._seen: dict[Any, tuple[asyncio.AbstractEventLoop | None, object]] = {None: (None, None)}
         self._other_tracer = sys.modules["greenlet"].settrace(self._on_switch)
 
     def start(self, serve: Callable[[], None]) -> None:
-        self._seen[sys.modules["gevent"].spawn(serve)] = None
+        self._seen[sys.modules["gevent"].spawn(serve)] = None, None
 
     def kill(self) -> None:
         """Unlike threads, greenlets go on in a forked child."""
@@ -34,7 +39,10 @@ class Greenlets:
     def _on_switch(self, event: str, pair: tuple[object, object]) -> None:
         (origin, target), seen = pair, self._seen
         if origin in seen or target in seen:
-            seen[origin if origin in seen else None] = asyncio._get_running_loop()
-            asyncio._set_running_loop(seen.get(target, seen[None]))
+            loop = asyncio._get_running_loop()
+            seen[origin if origin in seen else None] = loop, _swap_task(loop, None)
+            loop, task = seen.get(target, seen[None])
+            asyncio._set_running_loop(loop)
+            _swap_task(loop, task)
         if self._other_tracer:
             self._other_tracer(event, pair)
