@@ -5,11 +5,14 @@ mod queue_check;
 mod reading;
 mod writing;
 
-use std::{collections::HashSet, fmt::Display, sync::Arc};
+use std::{collections::HashSet, fmt::Display, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use wiber_client::{Client, ReadError};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, timeout},
+};
+use wiber_client::{Client, Consistency, ReadError};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::jobs::QUEUE_GROUP;
 
@@ -29,6 +32,12 @@ use crate::{
 
 /// Beyond this many topics in one period, the cluster is asked at each use.
 const MAX_KNOWN_TOPICS: usize = 20_000;
+/// A node answers the reads of a connection one after the other, also those whose callers have given up. So only this many
+/// reads of users are under way, and those of the backend wait behind no more.
+const STRONG_TURNS: usize = 4;
+const LOCAL_TURNS: usize = 16;
+/// A read that gets no turn in this time is refused, because its SDK would give up before the answer.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Store {
     messages: Messages,
@@ -37,6 +46,8 @@ pub(super) struct Store {
     headroom: Mutex<Headroom>,
     cluster: Cluster,
     queue_check: QueueCheck,
+    strong_turns: Semaphore,
+    local_turns: Semaphore,
     /// Topics that exist and are no queue. [`Self::review_queues`] forgets them.
     plain_topics: Mutex<HashSet<String>>,
     queues: Mutex<Arc<HashSet<String>>>,
@@ -51,6 +62,8 @@ impl Store {
             client,
             people,
             cluster,
+            strong_turns: Semaphore::new(STRONG_TURNS),
+            local_turns: Semaphore::new(LOCAL_TURNS),
             headroom: Mutex::default(),
             plain_topics: Mutex::default(),
             queues: Mutex::default(),
@@ -123,6 +136,18 @@ impl Store {
                     .await
                     .map_err(|error| self.unread(&error))?);
         is_allowed.then_some(()).ok_or(Refusal::DENIED)
+    }
+
+    async fn turn(&self, consistency: Consistency) -> Result<SemaphorePermit<'_>, Refusal> {
+        let turns = match consistency {
+            Consistency::Strong => &self.strong_turns,
+            Consistency::Local => &self.local_turns,
+        };
+        let turn = timeout(TURN_TIMEOUT, turns.acquire())
+            .await
+            .ok()
+            .and_then(Result::ok);
+        turn.ok_or_else(|| self.logged(&"users read faster than the nodes answer", Refusal::UNAVAILABLE))
     }
 
     async fn list_queues(&self) -> Result<HashSet<String>, Refusal> {

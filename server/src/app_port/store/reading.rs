@@ -73,16 +73,15 @@ impl Store {
         let mut extent = self.extent(channel).await?;
         if saved.is_some() && recovered(&extent).is_none() {
             // Only a majority may say that records are lost. A single node may just be behind.
-            self.read(user, &newest.clone().limit(0)).await?;
+            self.read(user, newest.clone().limit(0), Consistency::Strong)
+                .await?;
             extent = self.extent(channel).await?;
         }
         let offset = recovered(&extent).unwrap_or(extent.high_watermark);
         let mut end = offset;
         if offset < extent.high_watermark {
             // The record at the high watermark may have expired, and the client would wait for it.
-            let page = self
-                .read(user, &newest.limit(1).consistency(Consistency::Local))
-                .await?;
+            let page = self.read(user, newest.limit(1), Consistency::Local).await?;
             end = match page.records.last() {
                 _ if page.high_watermark < extent.high_watermark => extent.high_watermark,
                 last => last.map_or(offset, |last| offset.max(last.offset)),
@@ -121,16 +120,7 @@ impl Store {
             Start::Oldest => read.from(ReadFrom::Since(0)),
             Start::After(offset) => read.from(ReadFrom::Offset(offset.saturating_add(1))),
         };
-        let page = self.read(user, &read).await?;
-        let current = self.extent(channel).await?.epoch;
-        if page
-            .records
-            .first()
-            .is_some_and(|first| current.origin.is_none_or(|origin| first.log_index < origin))
-        {
-            // The topic was replaced between the two answers.
-            return Err(Refusal::UNAVAILABLE);
-        }
+        let (page, current) = self.read_current(user, channel, read).await?;
         let current = current.to_string();
         let is_foreign =
             matches!(start, Start::After(1..) | Start::Before(1..)) && !epoch.is_empty() && epoch != current;
@@ -196,15 +186,17 @@ impl Store {
                 "`after` is the `next_after` of the previous page",
             ));
         }
+        let turn = self.turn(Consistency::Strong).await?;
         let page = Box::pin(self.client.conversations(&query))
             .await
             .map_err(|error| self.unread(&error))?;
+        drop(turn);
         // A row takes its last message and two markers from the log.
         pace(user, vec![0; 3 * page.conversations.len()]).await;
         Ok(page)
     }
 
-    async fn extent(&self, topic: &str) -> Result<Extent, Refusal> {
+    pub(super) async fn extent(&self, topic: &str) -> Result<Extent, Refusal> {
         match Box::pin(self.messages.topic_end(topic)).await {
             Ok(end) => Ok(Extent::from(&end)),
             Err(EndError::Refused(reason)) => Err(self.rejected(&reason)),
@@ -212,11 +204,40 @@ impl Store {
         }
     }
 
-    async fn read(&self, user: &User, read: &Read) -> Result<ReadPage, Refusal> {
+    /// Reads a current page. A crowd shares the strong read for its extents, so mostly a local read is enough.
+    async fn read_current(&self, user: &User, topic: &str, read: Read) -> Result<(ReadPage, Epoch), Refusal> {
+        let belongs = |page: &ReadPage, epoch: &Epoch| {
+            page.records
+                .first()
+                .is_none_or(|first| epoch.origin.is_some_and(|origin| origin <= first.log_index))
+        };
+        let extent = self.extent(topic).await?;
+        match self.read(user, read.clone(), Consistency::Local).await {
+            Ok(page)
+                if page.high_watermark >= extent.high_watermark
+                    && page.log_start_offset >= extent.log_start_offset
+                    && belongs(&page, &extent.epoch) =>
+            {
+                return Ok((page, extent.epoch));
+            }
+            Err(refusal) if refusal != Refusal::UNRECOVERABLE => return Err(refusal),
+            _ => {}
+        }
+        let page = self.read(user, read, Consistency::Strong).await?;
+        let epoch = self.extent(topic).await?.epoch;
+        // The topic may have been replaced between the two answers.
+        belongs(&page, &epoch)
+            .then_some((page, epoch))
+            .ok_or(Refusal::UNAVAILABLE)
+    }
+
+    async fn read(&self, user: &User, read: Read, consistency: Consistency) -> Result<ReadPage, Refusal> {
+        let turn = self.turn(consistency).await?;
         let client = self.client.metered(user.connection.clone());
-        let page = Box::pin(client.read_page(read))
+        let page = Box::pin(client.read_page(&read.consistency(consistency)))
             .await
             .map_err(|error| self.unread(&error))?;
+        drop(turn);
         let sizes: Vec<_> = page.records.iter().map(size_of_body).collect();
         let _held = user.connection.charge(sizes.iter().sum());
         pace(user, sizes).await;

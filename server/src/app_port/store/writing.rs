@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use wiber_client::{Publish, PublishError, Published};
+use wiber_client::{Consistency, Publish, PublishError, Published};
 use wiber_protocol::{conversation::HEADER_SENDER, line::check_id};
 
 use super::{Store, headroom::Room};
@@ -94,6 +94,12 @@ impl Store {
     }
 
     async fn exists(&self, topic: &str) -> Result<bool, Refusal> {
+        let extent = self.extent(topic).await?;
+        if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
+            return Ok(extent.epoch.origin.is_some());
+        }
+        // The extent does not tell an empty topic from a deleted one.
+        let _turn = self.turn(Consistency::Strong).await?;
         let found = Box::pin(self.client.topic(topic)).await;
         Ok(found.map_err(|error| self.unread(&error))?.is_some())
     }
