@@ -12,6 +12,7 @@ import pytest
 import wiber
 from conftest import Start
 from nodes import PATIENCE, Nodes, wait_for
+from wiber import threads
 from wiber.connection import Answer, Connection, NodeFailed
 from wiber.contact import Contact
 from wiber.testing import make_job, running
@@ -272,9 +273,11 @@ def test_one_retry_mends_two_joins(places: str, queue: wiber.Queue, start: Start
     assert len(worker.said(f"the job {parent.id}")) == 1
 
 
-def test_a_queue_is_not_moved_under_a_unique_job(queue: wiber.Queue, shared_node: Nodes) -> None:
-    with wiber.Worker(queue, lambda _: shared_node.ask(f"GROUP {queue.name} workers --seek 9")[0]):
-        assert queue.enqueue(unique="u").result(PATIENCE).startswith("ERR bad_settings jobs with unique names")
+def test_a_queue_is_not_moved_under_a_unique_job(queue: wiber.Queue) -> None:
+    seek = f"GROUP {queue.name} workers --seek 9\n".encode()
+    worker = wiber.Worker(queue, lambda _: threads.submit(queue.client._cluster.ask(seek)).result())
+    with worker, pytest.raises(wiber.JobFailed, match="bad_settings jobs with unique names are running"):
+        queue.enqueue(unique="u", max_deliveries=1).result(PATIENCE)
 
 
 def test_a_worker_confirms_a_job_after_a_suspend(queue: wiber.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
