@@ -259,7 +259,10 @@ impl Case {
             58 => self
                 .node
                 .index
-                .remove(self.node.index.saved_segments().unwrap().into_iter().step_by(2))
+                .remove(
+                    self.node.index.saved_segments().unwrap().into_iter().step_by(2),
+                    false,
+                )
                 .unwrap(),
             _ => {
                 let records = (0..self.rng.random_range(1..6)).map(|_| self.record()).collect();
