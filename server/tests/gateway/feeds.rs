@@ -136,3 +136,16 @@ fn records_that_are_deleted_before_the_feed_reads_them_are_reported() {
     assert_eq!(socket.json(), json!({"event": "skipped", "from": 1, "to": 4}));
     expect(&mut socket, 4..=5);
 }
+
+#[test]
+fn the_copies_of_a_large_record_for_stalled_readers_stay_within_the_budget() {
+    let home = real_node("");
+    let _stalled: Vec<_> = (0..200).map(|_| open(&home, "t")).collect();
+    let max_bytes = gateway_metric(&home, "output_max_bytes");
+    publish(&home, 1..=1, 1_000_000);
+    wait_for("stalled readers give way", TIMEOUT, || {
+        assert!(gateway_metric(&home, "output_bytes") <= max_bytes);
+        (gateway_metric(&home, r#"slow_clients_total{cause="memory"}"#) > 0).then_some(())
+    });
+    expect(&mut open(&home, "t?from=1"), [1]);
+}
