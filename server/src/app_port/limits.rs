@@ -20,6 +20,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 /// For each allowed read, a user gets this many stored records of up to 1 KiB.
 const RECORDS_PER_READ: u32 = 100;
+/// A use beyond its rate counts as this much further input, so a flood gets about as many refusals as answers.
+const REFUSAL_UNITS: u32 = 16;
 /// A frame has room for this much beside a message, because an SDK sends all its subscriptions in one frame.
 const COMMANDS_BYTES: usize = 256 << 10;
 
@@ -131,6 +133,7 @@ impl Account {
         let paid_at = &mut self.rates.lock()[rate as usize];
         let later = now.max(*paid_at) + period / count;
         if later > now + period.max(BURST) {
+            self.spend_units(Pace::Input, |_| REFUSAL_UNITS, now);
             return Err(Refusal::too_fast(cause, &format!("a user has {count} {unit}")));
         }
         *paid_at = later;
@@ -144,6 +147,11 @@ impl Account {
 
     /// Counts one item of this size. Returns until when the user must wait, if at all.
     pub(super) fn spend(&self, pace: Pace, bytes: usize, now: Instant) -> Option<Instant> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
+    }
+
+    fn spend_units(&self, pace: Pace, units: impl Fn(u32) -> u32, now: Instant) -> Option<Instant> {
         let Limits {
             messages_per_s,
             reads_per_s,
@@ -158,9 +166,8 @@ impl Account {
             ),
             Pace::Records => (reads_per_s.saturating_mul(RECORDS_PER_READ), 1 << 10),
         };
-        let units = 1 + u32::try_from(bytes).unwrap_or(u32::MAX) / unit_bytes;
         let paid_at = &mut self.paces.lock()[pace as usize];
-        *paid_at = now.max(*paid_at) + SECOND * units / per_s;
+        *paid_at = now.max(*paid_at) + SECOND * units(unit_bytes) / per_s;
         (*paid_at > now + BURST).then(|| *paid_at - BURST)
     }
 
@@ -181,11 +188,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_followed_by_the_rate_and_refusals_cost_nothing() {
+    fn a_burst_is_followed_by_the_rate_and_refusals_slow_the_input() {
         let now = Instant::now();
         let account = Account::new(Limits::with(&[]).unwrap(), now);
         let taken = |rate, at| (0..1_000).filter(|_| account.take(rate, at).is_ok()).count();
         assert_eq!([now, now + SECOND].map(|at| taken(Rate::Messages, at)), [100, 20]);
+        assert!(account.spend(Pace::Input, 0, now).is_some());
         assert_eq!(taken(Rate::Conversations, now), 60);
         assert!(!account.is_settled(now + HOUR / 2) && account.is_settled(now + HOUR));
     }

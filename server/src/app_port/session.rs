@@ -8,10 +8,7 @@ mod connecting;
 mod delivering;
 mod subscribing;
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -130,10 +127,8 @@ impl Session {
                 })
             }
             Request::PresenceStats(asked) => {
-                let present = store.presence(user, &asked.channel).await?;
-                let users: HashSet<_> = present.iter().map(|who| &who.user).collect();
-                let [num_clients, num_users] =
-                    [present.len(), users.len()].map(|count| count.try_into().unwrap_or(u32::MAX));
+                let counts = store.presence_stats(user, &asked.channel).await?;
+                let [num_clients, num_users] = counts.map(|count| count.try_into().unwrap_or(u32::MAX));
                 Answer::PresenceStats(PresenceStats {
                     num_clients,
                     num_users,

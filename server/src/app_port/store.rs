@@ -25,6 +25,7 @@ use super::{
     user::User,
 };
 use crate::{
+    app_figures::Cause,
     cluster::Cluster,
     messages::Messages,
     people::{Admission, NotAdmitted, People, Present, Who},
@@ -38,6 +39,10 @@ const STRONG_TURNS: usize = 4;
 const LOCAL_TURNS: usize = 16;
 /// A read that gets no turn in this time is refused, because its SDK would give up before the answer.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+/// A longer list of present clients is refused, because it would end the socket of Python's SDK.
+const MAX_PRESENCE_BYTES: usize = 512 << 10;
+/// The size of a client in that list, without its name and `info`.
+const CLIENT_BYTES: usize = 100;
 
 pub(super) struct Store {
     messages: Messages,
@@ -96,15 +101,28 @@ impl Store {
         self.authorize(user, Rate::Reads, Right::Presence, channel)
             .await?;
         let present = self.people.presence(channel);
-        reading::pace(
-            user,
-            present
-                .iter()
-                .map(|who| who.info.as_ref().map_or(0, String::len))
-                .collect(),
-        )
-        .await;
+        let size = |who: &Arc<Who>| CLIENT_BYTES + who.user.len() + who.info.as_ref().map_or(0, String::len);
+        let sizes: Vec<_> = present.iter().map(size).collect();
+        let bytes = sizes.iter().sum();
+        if bytes > MAX_PRESENCE_BYTES {
+            reading::pace(user, vec![bytes]).await;
+            return Err(Refusal::over_limit(
+                Cause::Size,
+                "too many clients are present to list them: use presence_stats",
+            ));
+        }
+        reading::pace(user, sizes).await;
         Ok(present)
+    }
+
+    /// Returns the numbers of present clients and users.
+    pub(super) async fn presence_stats(&self, user: &User, channel: &str) -> Result<[usize; 2], Refusal> {
+        self.authorize(user, Rate::Reads, Right::Presence, channel)
+            .await?;
+        let present = self.people.presence(channel);
+        let users = present.iter().map(|who| &who.user).collect::<HashSet<_>>().len();
+        reading::pace(user, vec![size_of_val(&present[..])]).await;
+        Ok([present.len(), users])
     }
 
     pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {
@@ -129,7 +147,8 @@ impl Store {
         user.take(rate)?;
         let is_allowed = user.may(right, channel)
             && (channel.starts_with(PERSONAL_PREFIX)
-                || self.is_plain(channel)
+                // History relies on the strong read of the check: without a majority, an extent can be outdated.
+                || right != Right::History && self.is_plain(channel)
                 || !self
                     .queue_check
                     .is_queue(channel)

@@ -13,7 +13,7 @@ use super::{
 /// Every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
 /// How far `iat` may be ahead. A token from the future would outlive the removal of its user.
-const MAX_AHEAD_MS: i64 = 300_000;
+const MAX_AHEAD_MS: i64 = 10_000;
 /// An SDK is told to refresh its token this long before `exp`, or after three quarters of a shorter time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
 /// Timers of some SDKs overflow beyond 2³¹ ms.

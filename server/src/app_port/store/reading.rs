@@ -120,13 +120,12 @@ impl Store {
             Start::Oldest => read.from(ReadFrom::Since(0)),
             Start::After(offset) => read.from(ReadFrom::Offset(offset.saturating_add(1))),
         };
-        let (page, current) = self.read_current(user, channel, read).await?;
-        let current = current.to_string();
-        let is_foreign =
-            matches!(start, Start::After(1..) | Start::Before(1..)) && !epoch.is_empty() && epoch != current;
-        if is_foreign || matches!(start, Start::After(offset) if offset > page.high_watermark) {
-            return Err(Refusal::UNRECOVERABLE);
-        }
+        let has_start = |page: &ReadPage, current: &Epoch| match start {
+            Start::After(offset) if offset > page.high_watermark => false,
+            Start::After(1..) | Start::Before(1..) => epoch.is_empty() || epoch == current.to_string(),
+            _ => true,
+        };
+        let (page, current) = self.read_current(user, channel, read, has_start).await?;
         let may_have_more = match start {
             Start::Newest | Start::Before(_) => page
                 .records
@@ -136,7 +135,7 @@ impl Store {
         };
         Ok(HistoryPage {
             records: page.records,
-            epoch: current,
+            epoch: current.to_string(),
             high_watermark: page.high_watermark,
             may_have_more,
         })
@@ -205,7 +204,14 @@ impl Store {
     }
 
     /// Reads a current page. A crowd shares the strong read for its extents, so mostly a local read is enough.
-    async fn read_current(&self, user: &User, topic: &str, read: Read) -> Result<(ReadPage, Epoch), Refusal> {
+    /// Only a strong read may find that the topic lacks the client's position, which `has_start` checks.
+    async fn read_current(
+        &self,
+        user: &User,
+        topic: &str,
+        read: Read,
+        has_start: impl Fn(&ReadPage, &Epoch) -> bool,
+    ) -> Result<(ReadPage, Epoch), Refusal> {
         let belongs = |page: &ReadPage, epoch: &Epoch| {
             page.records
                 .first()
@@ -216,7 +222,8 @@ impl Store {
             Ok(page)
                 if page.high_watermark >= extent.high_watermark
                     && page.log_start_offset >= extent.log_start_offset
-                    && belongs(&page, &extent.epoch) =>
+                    && belongs(&page, &extent.epoch)
+                    && has_start(&page, &extent.epoch) =>
             {
                 return Ok((page, extent.epoch));
             }
@@ -225,6 +232,9 @@ impl Store {
         }
         let page = self.read(user, read, Consistency::Strong).await?;
         let epoch = self.extent(topic).await?.epoch;
+        if !has_start(&page, &epoch) {
+            return Err(Refusal::UNRECOVERABLE);
+        }
         // The topic may have been replaced between the two answers.
         belongs(&page, &epoch)
             .then_some((page, epoch))
