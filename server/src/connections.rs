@@ -40,6 +40,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_GRACE: Duration = Duration::from_millis(100);
 /// How long a new connection waits for the place of an idle one.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// So many clients that are behind read a page of the log at once. The others wait, so that a crowd does not hold up requests.
+const MAX_CATCHING_UP: usize = 16;
 
 /// All connections of the gateway's port.
 pub(crate) struct Connections {
@@ -50,6 +52,7 @@ pub(crate) struct Connections {
     pub(crate) max_message_bytes: usize,
     pub(crate) machines: Arc<Watch>,
     slots: Arc<Semaphore>,
+    catching_up: Semaphore,
     places: Places,
     budget: Arc<Budget>,
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
@@ -74,6 +77,7 @@ impl Connections {
             send_timeout,
             machines: Arc::default(),
             slots: Arc::new(Semaphore::new(limits.connections())),
+            catching_up: Semaphore::new(MAX_CATCHING_UP),
             places: Places::new(limits.waiting),
             budget: Budget::new(max_message_bytes).into(),
             max_message_bytes,

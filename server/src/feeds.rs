@@ -40,8 +40,9 @@ use self::{
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// So many readers read a page of the log at once. The others wait, so that a crowd does not hold up requests for history.
-const MAX_READS: usize = 16;
+/// So many readers of one key have a subscription of their own if their topic has no feed. The node then leaves out the other
+/// keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's feed.
+const MAX_LONE_KEYS: usize = 64;
 
 /// The topic or pattern of a feed, and its pattern of keys.
 type Name = (Arc<str>, Option<Arc<str>>);
@@ -52,7 +53,7 @@ pub(crate) struct Feeds {
     cluster: Cluster,
     open: Mutex<HashMap<Name, Weak<Subscribed>>>,
     recent: Arc<Recent>,
-    read_turns: Semaphore,
+    lone_keys: Arc<Semaphore>,
 }
 
 /// A feed with its subscription, which ends when the last reader drops this value.
@@ -89,7 +90,7 @@ impl Feeds {
             cluster: cluster.clone(),
             open: Mutex::default(),
             recent: Arc::default(),
-            read_turns: Semaphore::new(MAX_READS),
+            lone_keys: Semaphore::new(MAX_LONE_KEYS).into(),
         });
         tokio::spawn(keep(Arc::downgrade(&feeds), cluster));
         feeds

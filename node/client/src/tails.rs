@@ -102,7 +102,7 @@ impl Tails {
         self.client.dialer.cluster()
     }
 
-    /// Returns where a subscription to the new records of `topic` would start. If there is a majority, that is behind
+    /// Returns where a subscription to the new records of `topic` would start. If a majority answers in time, that is behind
     /// every record that was acknowledged before the call.
     pub async fn end_of(&self, topic: &str) -> Result<TopicEnd, EndError> {
         check_topic(topic).map_err(|error| EndError::Refused(error.to_string()))?;

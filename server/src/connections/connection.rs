@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, OwnedSemaphorePermit},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
@@ -44,6 +44,7 @@ pub(crate) struct Connection {
     held_bytes: AtomicUsize,
     queued_bytes: AtomicUsize,
     has_had_room: AtomicBool,
+    catching_up: Semaphore,
     released: Notify,
     closed: CancellationToken,
     state: Mutex<State>,
@@ -81,6 +82,7 @@ impl Connection {
             held_bytes: AtomicUsize::new(0),
             queued_bytes: AtomicUsize::new(0),
             has_had_room: AtomicBool::new(false),
+            catching_up: Semaphore::new(1),
             released: Notify::new(),
             closed: CancellationToken::new(),
             state: Mutex::new(State {
@@ -125,6 +127,14 @@ impl Connection {
             connection: self.clone(),
             _permits: permits,
         })
+    }
+
+    /// Waits for the turn to read a page of missed records. A client with many subscriptions has one place in the queue.
+    pub(crate) async fn catch_up_turn(&self) -> impl Send {
+        (
+            self.catching_up.acquire().await,
+            self.all.catching_up.acquire().await,
+        )
     }
 
     /// Counts `bytes` of output that exists already, even beyond the limit.

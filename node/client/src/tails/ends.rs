@@ -1,10 +1,11 @@
-//! Finds the ends of many topics with one question to a majority.
+//! Finds the ends of many topics together.
 //!
 //! A node answers a subscription to new records only when it has applied all that was committed. So one such subscription
 //! makes the local reads behind it current. Unlike a strong read, it also succeeds without a majority.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::select_ok;
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -18,6 +19,8 @@ use crate::{Inner, connection_error::ConnectionError, dialer::Use, wire::Wire};
 
 /// So many questions are answered together. As many wait in the queue, and further callers wait for room in it.
 pub(super) const MAX_TOGETHER: usize = 512;
+/// How long the preferred node has to confirm that it is current, and then all nodes together.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Answer = oneshot::Sender<Result<TopicEnd, EndError>>;
 pub(super) type Question = (String, Answer);
@@ -45,6 +48,9 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
         for (topic, answer) in asked {
             open.entry(topic).or_default().push(answer);
         }
+        if let Some(topic) = open.keys().next() {
+            prefer_current_node(&client, topic).await;
+        }
         match ask_in_turn(&client, kept.take(), &mut open).await {
             Ok(connection) => kept = Some(connection),
             Err(error) => {
@@ -53,6 +59,21 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
                 }
             }
         }
+    }
+}
+
+/// A node that is cut off accepts subscriptions, too. It must be asked only if no node has a majority.
+async fn prefer_current_node(client: &Inner, topic: &str) {
+    let confirm =
+        |node: usize| Box::pin(async move { client.has_newest(node, topic, None).await.map(|()| node) });
+    let (first, count) = (client.preferred(), client.nodes.count());
+    if count < 2 || matches!(timeout(CONFIRM_TIMEOUT, confirm(first)).await, Ok(Ok(_))) {
+        return;
+    }
+    let nodes = std::iter::successors(Some(first), |node| Some(client.after(*node)));
+    let confirming = select_ok(nodes.take(count).map(confirm));
+    if let Ok(Ok((node, _))) = timeout(CONFIRM_TIMEOUT, confirming).await {
+        client.prefer(node);
     }
 }
 

@@ -69,7 +69,7 @@ async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> 
 
 /// Reads the first page of `offsets` from the log.
 pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -> Paged {
-    let turn = when_reading(&wanted.connection, || wanted.feeds.read_turns.acquire()).await;
+    let turn = when_reading(&wanted.connection, || wanted.connection.catch_up_turn()).await;
     let mut reason = String::new();
     // A local read needs no majority. If its node is behind the feed's, the strong read waits for it or finds another one.
     for consistency in [Consistency::Local, Consistency::Strong] {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::OwnedSemaphorePermit;
 use wiber_client::{Client, LineError, Subscribe, SubscribeStart};
 use wiber_protocol::{jobs::RESULTS_PREFIX, line::Keys};
 
@@ -28,6 +29,7 @@ pub(super) struct Wanted {
     pub sharing: Sharing,
     pub name: Name,
     pub key: Option<Arc<str>>,
+    lone_key: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl Wanted {
@@ -42,6 +44,7 @@ impl Wanted {
             sharing: Sharing::Never,
             name: Name::default(),
             key: None,
+            lone_key: None,
         };
         let Some((pattern, keys, start)) = subscribe.shareable()? else {
             return Ok((wanted, SubscribeStart::New));
@@ -55,6 +58,18 @@ impl Wanted {
             Some(Keys::One(key)) => (Sharing::Topic, Some(key.into()), None),
             Some(keys) => (Sharing::Keys, None, Some(keys.as_str().into())),
         };
+        if wanted.key.is_some() && wanted.feeds.find(&wanted.name).is_none() {
+            wanted.lone_key = wanted
+                .feeds
+                .lone_keys
+                .clone()
+                .try_acquire_owned()
+                .ok()
+                .map(Arc::new);
+        }
+        if wanted.lone_key.is_some() {
+            wanted.sharing = Sharing::Never;
+        }
         Ok((wanted, start))
     }
 
