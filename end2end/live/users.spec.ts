@@ -50,12 +50,11 @@ test('200 users get each of their messages once and in order through kills and c
       const id = `${channel}-${sent.length}`;
       const { offset, duplicate } = await user.call<{ offset: number; duplicate: boolean }>('send', { channel, id, data: { id } });
       sent.push(`${offset} ${user.name} ${id}`);
-      stored++;
+      // Cuts by the clock would leave a slow machine no time to connect again.
+      if (++stored % 25 === 0) balancer.cut(0.02);
       if (duplicate) repeated++;
     } while (isTalking);
   }));
-  const cutting = setInterval(() => balancer.cut(0.02), 100);
-  rig.defer(() => clearInterval(cutting));
   const faults = new Faults(rig, () => stored, 300);
   await faults.progress();
   for (const _ of ROUNDS) {
@@ -63,7 +62,6 @@ test('200 users get each of their messages once and in order through kills and c
     await faults.killEachGateway();
     await faults.isolateLeader();
   }
-  clearInterval(cutting);
   isTalking = false;
   await talking;
   console.log(`    ${stored} messages, of which ${repeated} were sent again after they were stored`);

@@ -169,8 +169,25 @@ impl Messages {
         })
     }
 
-    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`].
+    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`]. A node answers strong reads
+    /// one after the other, so a crowd of sockets must get by with the shared question for the end.
     pub(crate) async fn first_followed(&self, convo: &str, from: Option<u64>) -> Result<u64, ServiceError> {
+        self.check_any_node_runs()?;
+        match (self.topic_end(convo).await, from) {
+            (Ok(end), Some(from)) if from <= end.next_offset => return Ok(from.max(1)),
+            (Ok(end), None) => {
+                let read = Read::new(convo, ReadFrom::Last)
+                    .limit(DEFAULT_HISTORY)
+                    .consistency(Consistency::Local);
+                if let Ok(page) = self.client.read_page(&read).await
+                    && page.high_watermark + 1 >= end.next_offset
+                {
+                    return Ok(first_offset(&page, None));
+                }
+            }
+            (Err(EndError::Unavailable(reason)), _) => return Err(ServiceError::Unavailable(reason)),
+            _ => {}
+        }
         let page = self
             .last(convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))
             .await?;
