@@ -28,6 +28,16 @@ test("enqueue calls overridden methods, and the middleware surrounds the commit 
   assert.deepEqual(calls, ["batch", "acme", false, "batch", "acme", true]);
 });
 
+test("a task's enqueue keeps its data from an overridden message", async () => {
+  class Wrapping extends Queue {
+    override message(data: unknown, options?: JobOptions) {
+      return super.message({ data }, options);
+    }
+  }
+  const job = await new Wrapping("wrapping").task("task", (_: number) => {}).enqueue(1);
+  assert.equal((await job.get())?.data, 1);
+});
+
 test("what has changed warns", async () => {
   const [lines, queue] = [logged(), new Queue("own")];
   await queue.schedule("nightly", { everyMs: 3_600_000 });

@@ -28,7 +28,7 @@ test("each job reaches its task, with data that fits", async () => {
   await assert.rejects((await lossy.enqueue()).result(), /ResultMissing.*result.seen is of the class Set/);
   for (const name of ["year", "new"])
     await assert.rejects((await queue.enqueue({ at: "?" }, { name })).result(), /JobFailed/);
-  assert.match(lines.join("\n"), /^error .*\(year\) of routes is dead after attempt 1: InvalidData: .*data.at/m);
+  assert.match(lines.join("\n"), /^error .*\(year\) of routes is dead after attempt 2: InvalidData: .*data.at/m);
   assert.match(lines.join("\n"), /^error .*\(new\) of routes is dead after attempt 2: UnknownTask/m);
   assert.throws(() => new Worker("other", [year]), /belongs to routes/);
   assert.throws(() => new Worker(queue, [echo, queue.task("echo", () => {})]), /two tasks/);

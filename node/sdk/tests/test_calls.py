@@ -23,6 +23,7 @@ import pytest
 import wiber
 from nodes import PATIENCE
 from wiber import testing
+from wiber.message import decoded
 from wiber.notices import warn_once
 
 SEEDS = int(os.environ.get("WIBER_SEEDS", "500"))
@@ -46,6 +47,9 @@ class Move(Update):
 
 class Order(pydantic.BaseModel, frozen=True, extra="forbid"):
     updates: dict[str, list[Update]] = {}
+    ids: list[UUID | str] = []
+    names: tuple[str | UUID, ...] = ()
+    at: datetime | None = None
     anything: Any = None
     hidden: int = pydantic.Field(default=0, exclude=True)
 
@@ -60,6 +64,7 @@ class Price:
             raise ValueError
         self.history.append(self.amount)
         self.amount *= 100
+        self.tax = self.amount // 5
 
 
 @dataclass
@@ -90,7 +95,12 @@ EXACT: dict[Any, list[Any]] = {
     Decimal: [Decimal("1.10"), Decimal(1)],
     Path: [Path("1")],
     date: [date(2030, 1, 2)],
-    datetime: [LOCAL, LOCAL.replace(tzinfo=None), LOCAL.astimezone(timezone.utc)],
+    datetime: [
+        LOCAL,
+        LOCAL.replace(tzinfo=None),
+        LOCAL.astimezone(timezone.utc),
+        LOCAL.astimezone(timezone(timedelta(0), "Z")),
+    ],
     timedelta: [timedelta(seconds=1), timedelta(days=-3, microseconds=1)],
     Level: [Level.LOW],
     Literal["1", 1]: ["1", 1],
@@ -98,7 +108,11 @@ EXACT: dict[Any, list[Any]] = {
     Price: [Price(0), Price(5), Price(500)],
     Address: [Address("A"), changed(Address("a"), text="A")],
     Update: [Update(), Update(name="A"), Update(email=None)],
-    Order: [Order(), Order(updates={"a/b": [Update(name="A"), Move(street="B"), Move()]})],
+    Order: [
+        Order(),
+        Order(ids=[ID, str(ID), ID.hex], names=(ID, str(ID)), at=LOCAL),
+        Order(updates={"a/b": [Update(name="A"), Move(street="B"), Move()]}),
+    ],
     Any: [None, {"a": [1, 1.0, "1"]}],
 }
 #: These may be refused or warned of.
@@ -207,46 +221,110 @@ def test_a_job_gets_what_the_direct_call_gets(leaves: dict[Any, list[Any]], capl
         task, direct = wiber.Queue("q").task(function), shown(function(*args, **kwargs))
         try:
             message = task.message(*args, **kwargs)
-        except TypeError:
-            assert leaves is DOUBTFUL, seed
+        except TypeError as error:
+            assert leaves is DOUBTFUL or "looks the same" in str(error), seed
             continue
         assert shown(function(*args, **kwargs)) == direct, seed
         if not (leaves is DOUBTFUL and caplog.messages):
             assert (shown(run(task, message)), caplog.messages) == (direct, []), (seed, function.__annotations__)
 
 
-def test_a_result_arrives_as_it_is_or_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_result_arrives_as_it_is_unless_its_notes_have_no_room(caplog: pytest.LogCaptureFixture) -> None:
     for seed in range(SEEDS):
         warn_once.cache_clear()
         caplog.clear()
         hint, make = some_type(random.Random(seed), EXACT)
         task, value = echo_of(hint), make()
         try:
-            read = task._load_result(json.loads(json.dumps(task._dump_result(value))))
-        except (TypeError, wiber.ResultMissing):
-            # Without a note, a value that its own constructor refuses is an error.
-            assert repr(Price(500)) in repr(value), seed
+            kind, body = task._dump_result(value)
+        except TypeError as error:
+            assert "looks the same" in str(error), seed
             continue
-        has_float = any(name in str(hint) for name in ("float", "Pair", "Box"))
-        assert caplog.messages or (read == value if has_float else shown(read) == shown(value)), (seed, hint)
+        if "do not fit" in caplog.text:
+            assert len(body) > 100, seed
+            continue
+        read = task._load_result(decoded(kind, body.decode(), None), kind)
+        assert (shown(read), caplog.messages) == (shown(value), []), (seed, hint)
 
 
-def test_arguments_steps_and_results_keep_their_values_in_a_cluster(new_queue: str) -> None:
+def test_arguments_steps_signals_and_results_keep_their_values_in_a_cluster(new_queue: str) -> None:
     queue = wiber.Queue(new_queue, max_deliveries=1)
+    hint: Any = tuple[Price, dict[str, list[Update]], datetime]
+    value = Price(5), {"a": [Update(name="A")] * 500}, LOCAL
+    echo = queue.task(echo_of(hint).function)
 
     @queue.task
-    def bill(price: Price, ids: list[UUID | str], updates: list[Update]) -> tuple[Price, list[UUID | str]]:
-        assert all(update.model_fields_set == {"name"} for update in updates)
-        return wiber.current_job().step("price", lambda: price, returns=Price), ids
+    def flow() -> list[bool]:
+        job = wiber.current_job()
+        stored = job.step("step", lambda: value, returns=hint), job.wait("go", returns=hint)
+        return [shown(of) == shown(value) for of in (*stored, *job.join("join", [echo.message(value)]).results())]
 
     with wiber.Worker(queue):
-        job = bill.enqueue(Price(5), [ID, str(ID)], [Update(name="A")] * 500)
-        assert job.result(PATIENCE) == (Price(5), [ID, str(ID)])
+        assert shown(echo.enqueue(value).result(PATIENCE)) == shown(value)
+        (job := flow.enqueue()).signal("go", value)
+        assert job.result(PATIENCE) == [True] * 3
+
+
+def test_a_made_job_keeps_the_value_of_a_step_for_its_next_run() -> None:
+    job = testing.make_job()
+    for _ in "12":
+        with testing.running(job):
+            assert job.step("step", lambda: Price(5), returns=Price) == Price(5)
+
+
+def test_a_producer_without_notes_can_repeat_an_id(new_queue: str) -> None:
+    queue = wiber.Queue(new_queue)
+    task, data = queue.task(echo_of(UUID | str).function), {"value": str(ID)}
+    job = task.options(id="new").enqueue(str(ID))
+    assert [queue.enqueue(data, name=task.name, id=id).duplicate for id in ("new", "old")] == [True, False]
+    assert task.options(id="old").enqueue(str(ID)).duplicate
+    with wiber.Worker(queue):
+        assert job.result(PATIENCE) == str(ID)
+    traced, other = task.options(id="a", headers={"tracestate": "a=1"}).message(str(ID)).headers, uuid4()
+    assert wiber.tracing.without_own(traced)["tracestate"] == "a=1"
+    assert run(task, queue.message({"value": str(other)}, headers=traced)) == other
+
+
+def test_no_version_mistakes_a_member_of_a_union(caplog: pytest.LogCaptureFixture) -> None:
+    charge, refund, renamed = (make_dataclass(name, [("cents", int)]) for name in ("Charge", "Refund", "Renamed"))
+    for hint, value in (charge | refund, refund(5)), (str | bytes, b"a"):
+        with pytest.raises(TypeError, match="looks the same"):
+            echo_of(hint).message(value)
+    message = echo_of(refund | charge).message(refund(5))
+    assert [run(echo_of(charge | of), message) for of in (refund, renamed)] == [refund(5), renamed(5)]
+    with pytest.raises(wiber.InvalidData, match="must be Charge, not Refund"):
+        run(echo_of(charge), message)
+    assert not caplog.text
+    run(echo_of(refund | charge), echo_of(charge).message(charge(5)))
+    assert "fits Refund and Charge" in caplog.text
+
+
+def test_an_overridden_message_changes_no_call(wiber_enqueued: testing.Captured) -> None:
+    class Stamping(wiber.Queue):
+        def message(self, data: Any = None, **options: Any) -> wiber.Message:
+            return super().message(data | stamp, **options)
+
+    task, stamp = Stamping("q").task(echo_of(UUID | str).function), {"tenant": 1}
+    task.enqueue(str(ID))
+    stamp.clear()
+    task.queue.enqueue_many([task.message(str(ID))])
+    assert wiber_enqueued.of(task) == [{"value": str(ID)}] * 2
+
+
+def test_a_loss_names_its_field(caplog: pytest.LogCaptureFixture) -> None:
+    warn_once.cache_clear()
+    echo_of(Order).message(Order(hidden=1))
+    assert "hidden of type int arrives with another value" in caplog.text
+    with pytest.raises(TypeError, match="anything of type Decimal arrives as str"):
+        echo_of(Order).message(Order(anything=Decimal(1)))
 
 
 def test_notes_without_room_are_warned_of(caplog: pytest.LogCaptureFixture) -> None:
-    assert "job-call" not in echo_of(list[Update]).message([Update()] * 3000).headers
-    assert "a large call" in caplog.text and "fields marked as set" in caplog.text
+    task, unlike = echo_of(list[Update]), [Update(), Update(name="A")] * 1500
+    assert "job-call" in task.message([Update()] * 3000).headers and not caplog.text
+    assert max(len(task._dump_result(unlike[:count])[0]) for count in range(100)) <= 256
+    assert "job-call" not in task.message(unlike).headers
+    assert "do not fit" in caplog.text and "fields marked as set" in caplog.text
 
 
 def test_notes_stay_with_their_call_and_change_no_data(wiber_enqueued: testing.Captured) -> None:
@@ -259,7 +337,7 @@ def test_notes_stay_with_their_call_and_change_no_data(wiber_enqueued: testing.C
 @pytest.mark.parametrize(
     ("hint", "sent", "expected", "warning"),
     [
-        (Price, {"amount": 5, "history": []}, changed(Price(0), amount=5, history=[]), "converted already"),
+        (Price, {"amount": 5, "history": []}, Price(5), "converted twice"),
         (Address, {"text": "A"}, Address("a"), ""),
         (Update, {"name": None, "email": None, "token": str(ID), "new": 1}, Update(token=ID), "unknown fields"),
     ],
@@ -277,11 +355,11 @@ def test_the_data_of_another_version_gets_further_attempts(new_queue: str) -> No
     queue, attempts = wiber.Queue(new_queue, max_deliveries=2, backoff=[0]), []
 
     @queue.task(name="old")
-    def old(value: Level | Order | list[Pair] | Literal["a"]) -> None:
+    def old(value: Level | Order | list[Pair] | Literal["a"], count: int = 0) -> None:
         wiber.current_job().wait("go", returns=Pair)
 
     newer = [{"value": value} for value in (2, "b", {"new": 1}, [{"left": 1, "new": 1}], "a")]
-    jobs = queue.enqueue_many([{}, {"value": 1, "new": 1}, *newer], name="old")
+    jobs = queue.enqueue_many([{}, {"value": 1, "new": 1}, {"value": 1, "count": None}, *newer], name="old")
     jobs[-1].signal("go", {"left": 1, "new": 1})
     with wiber.Worker(queue, on_dead=lambda job, _: attempts.append(job.attempt)):
         for job in jobs:

@@ -214,7 +214,7 @@ def test_jobs_reach_their_tasks_and_dead_ones_their_hooks(
         for name, data in ("fails", None), ("newer", {}), (later.name, {"at": "a secret"}):
             with pytest.raises(wiber.JobFailed):
                 queue.enqueue(data, name=name).result(PATIENCE)
-    assert (lasts, dead) == ([False, True], [(2, KeyError), (2, wiber.UnknownTask), (1, wiber.InvalidData)])
+    assert (lasts, dead) == ([False, True], [(2, KeyError), (2, wiber.UnknownTask), (2, wiber.InvalidData)])
     errors = [of.exc_info[0] for of in caplog.records if of.levelname == "ERROR" and of.exc_info]
     assert errors == [KeyError, OSError, wiber.UnknownTask, wiber.InvalidData] and "a secret" not in caplog.text
     assert [(of["name"], of["job_name"]) for of in queue.schedules()] == [("fails", "fails")]

@@ -154,6 +154,15 @@ def test_busy_children_leave_other_queues_to_other_workers(queue: wiber.Queue, w
     assert run(other, "2").result(PATIENCE) == 2
 
 
+def test_busy_children_use_up_no_starts_of_a_rate(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + SECOND_QUEUE.replace("max_deliveries=1", 'rate="3/24h"'))
+    work("--processes=1")
+    run(queue, "1").result(PATIENCE)
+    run(other := wiber.Queue(queue.name + "b"), "1").result(PATIENCE)
+    run(queue, "time.sleep(1)")
+    assert [job.result(PATIENCE) for job in (run(other, "time.sleep(1)"), run(other, "2"))] == [None, 2]
+
+
 def test_queues_take_turns_and_get_all_children_back(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(APP + SECOND_QUEUE)
     worker, other = work("--processes=2"), wiber.Queue(queue.name + "b")

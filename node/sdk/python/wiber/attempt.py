@@ -191,7 +191,7 @@ class _Attempt(Running):
         if RESULT_TTL not in self._job.headers:
             return None
         try:
-            result = encoded(self.task._dump_result(value) if self.task else value, f"a result of {self._job.topic}")
+            result = self.task._dump_result(value) if self.task else encoded(value, f"a result of {self._job.topic}")
             if len(result[1]) <= _MAX_RESULT_BYTES:
                 return result
             problem = f"too_large: the value has more than {_MAX_RESULT_BYTES} bytes"

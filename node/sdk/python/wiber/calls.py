@@ -6,48 +6,28 @@ function, which arguments were keywords.
 
 from __future__ import annotations
 
-import base64
 import inspect
-import json
-import zlib
 from typing import Any
 
-from .codec import Codec, Notes, warn_of_change
-from .message import CallData
+from .codec import Codec, Notes, dump_noted, unpacked
 from .notices import warn_once
 
-#: Longer notes are compressed. Beyond half of a message's room for headers, those of values are left out with a warning.
-_PLAIN_BYTES, _MAX_HEADER_BYTES = 512, 4096
-_JSON = json.JSONEncoder(separators=(",", ":"))
+#: Half of a message's room for headers, in bytes.
+_HEADER_ROOM = 4096
+#: With more, the note leaves out those of `**kwargs`, to fit into its header.
+_MAX_KEYWORDS = 32
 
 
-def _header(found: dict[str, Any]) -> str:
-    text = _JSON.encode(found) if found else ""
-    return text if len(text) <= _PLAIN_BYTES else base64.b64encode(zlib.compress(text.encode())).decode()
-
-
-def _notes_in(header: str) -> Notes:
-    try:
-        return Notes(json.loads(header if header.startswith("{") else zlib.decompress(base64.b64decode(header))))
-    except (ValueError, zlib.error):
-        raise ValueError("its header job-call is not one that a task has written") from None
-
-
-def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str] | None) -> CallData:
+def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str] | None) -> tuple[Any, str]:
+    if keywords and len(keywords) > _MAX_KEYWORDS:
+        keywords = [name for name in keywords if name in arguments]
     notes = Notes(None if keywords is None else {"keywords": keywords})
-    data = CallData(notes.run(codec.dump, arguments))
-    data.header = _header(notes.found)
-    if is_too_long := len(data.header) > _MAX_HEADER_BYTES:
-        notes = Notes(None if keywords is None else {"keywords": [name for name in keywords if name in arguments]})
-        data.header = _header(notes.found)
-    if is_too_long or notes.is_doubtful:
-        warn_of_change(f"{'a large' if is_too_long else 'a'} call of the task {task}", codec, arguments, data, notes)
-    return data
+    return dump_noted(f"a call of the task {task}", codec, arguments, notes, _HEADER_ROOM)
 
 
 def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[str, Any], list[str] | None]:
     """Returns the arguments by name, and the keywords if they are known."""
-    notes = _notes_in(header) if header else None
+    notes = unpacked(header) if header else None
     arguments = notes.run(codec.load, data) if notes else codec.load(data)
     for name, value in arguments.items():
         is_model = type(data[name]) is dict and not getattr(value, "__pydantic_root_model__", True)

@@ -20,7 +20,7 @@ else:
     T_co = TypeVar("T_co", covariant=True)
 
 #: Rebuilds the results of each task, by its queue and name. A run after a complete join does not see the messages.
-RESULT_LOADERS: dict[tuple[str | None, str | None], Callable[[Any], Any]] = {}
+RESULT_LOADERS: dict[tuple[str | None, str | None], Callable[[Any, str | None], Any]] = {}
 
 if TYPE_CHECKING:
 
@@ -59,7 +59,7 @@ class Child(Generic[T_co]):
             error._is_final, error._join = bool(join), join
             raise
         rebuild = RESULT_LOADERS.get((self.queue, self.name))
-        return cast(T_co, rebuild(value) if rebuild else value)
+        return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
         """Returns its fields for the parent's error, whose first line is shown as the cause."""

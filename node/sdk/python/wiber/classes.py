@@ -8,19 +8,26 @@ import functools
 import importlib
 import json
 from collections.abc import Iterator, Sequence
+from datetime import datetime, time
 from typing import Any
+from uuid import UUID
 
-from .codec import ALL_SET, Codec, Misfit, Notes, OtherVersion, built, changes, doubt, note, noted, parts_of
+from .codec import (
+    ALL_SET,
+    Codec,
+    Misfit,
+    Notes,
+    built,
+    change_of,
+    changes,
+    doubt,
+    note,
+    noted,
+    parts_of,
+    with_zone,
+    zone_of,
+)
 from .notices import SCALARS, warn_once
-
-_OF_VERSIONS = {
-    "missing",
-    "extra_forbidden",
-    "unexpected_keyword_argument",
-    "enum",
-    "literal_error",
-    "union_tag_invalid",
-}
 
 
 def _exactly(value: Any, kind: type) -> Any:
@@ -36,41 +43,59 @@ def _family(kind: Any) -> Iterator[type]:
         yield from _family(subclass)
 
 
-def _mend(value: Any, facts: dict[str, Any]) -> None:
-    """Gives the models in a value their unset fields and their subclasses back. `facts` has them by their paths."""
-    listed: dict[int, dict[str, Any]] = {}
-    for path, fact in facts.items():
-        model = value
-        for place in path.split("/")[1:]:
-            if id(model) not in listed:
-                listed[id(model)] = {str(key): of for key, of in (parts_of(model) or {}).items()}
-            model = listed[id(model)].get(place)
-        if not hasattr(model, "__pydantic_fields_set__"):
-            continue
-        if isinstance(fact, list):
-            model.__pydantic_fields_set__.difference_update(fact)
-        elif len(kinds := {of for of in _family(type(model)) if of.__qualname__ == fact["class"]}) == 1:
-            own = Notes(fact["notes"]).run(_of_subclass(*kinds).load, fact["data"])
-            object.__setattr__(model, "__class__", type(own))
-            model.__setstate__(own.__getstate__())
-        else:
-            cause = "the worker has no class of that name, or several; import exactly one"
-            warn_once(f"a {fact['class']!r:.80} arrives as {type(model).__name__}, because {cause}")
-
-
-def _note_changes(value: Any, read: Any) -> None:
-    facts: dict[str, Any] = {}
-    for path, model, how in changes(value, read):
-        doubt(how != ALL_SET)
+def _facts(value: Any, read: Any) -> dict[str, Any]:
+    """Returns what pydantic has lost, as a tree. The key of a part starts with a slash."""
+    tree: dict[str, Any] = {}
+    for path, own, how in changes(value, read):
+        fact: dict[str, Any] = {}
         if how == ALL_SET:
-            facts[path] = sorted(vars(model).keys() - model.__pydantic_fields_set__)
-        elif hasattr(model, "__pydantic_fields_set__") and (path or type(value) is not type(read)):
+            unset = vars(own).keys() - (given := own.__pydantic_fields_set__)
+            fact = {"set": sorted(given)} if len(given) < len(unset) else {"unset": sorted(unset)}
+        elif isinstance(own, datetime | time):
+            fact = {"zone": zone_of(own)}
+        elif (type(own), how) in ((str, "arrives as UUID"), (UUID, "arrives as str")):
+            fact = {type(own).__name__: str(own)}
+        elif hasattr(own, "__pydantic_fields_set__") and (path or type(value) is not type(read)):
             # Without this note, the doubt becomes a warning.
             with contextlib.suppress(Misfit):
-                data = (notes := Notes()).run(_of_subclass(model.__class__).dump, model)
-                facts[path] = {"class": type(model).__qualname__, "data": data, "notes": notes.found}
-    if facts:
-        note("models", facts)
+                data = (notes := Notes()).run(_of_subclass(own.__class__).dump, own)
+                fact = {"class": type(own).__qualname__, "data": data, "notes": notes.found}
+        doubt(how != ALL_SET)
+        if fact:
+            functools.reduce(lambda node, place: node.setdefault(f"/{place}", {}), path.split("/")[1:], tree).update(
+                fact
+            )
+    return tree
+
+
+def _mended(value: Any, facts: dict[str, Any] | None) -> Any:
+    if not facts:
+        return value
+    if isinstance(value, datetime | time):
+        return with_zone(value, facts.get("zone"))
+    if type(value) is UUID and "str" in facts and built(UUID, UUID, facts["str"]) == value:
+        return facts["str"]
+    if type(value) is str and facts.get("UUID") == value:
+        return built(UUID, UUID, value)
+    if hasattr(value, "__pydantic_fields_set__"):
+        value.__pydantic_fields_set__.difference_update(facts.get("unset", ()))
+        if "set" in facts:
+            value.__pydantic_fields_set__.intersection_update(facts["set"])
+        if "class" in facts:
+            if len(kinds := {of for of in _family(type(value)) if of.__qualname__ == facts["class"]}) == 1:
+                return Notes(facts["notes"]).run(_of_subclass(*kinds).load, facts["data"])
+            cause = "its reader has no class of that name, or several; import exactly one"
+            warn_once(f"a {facts['class']!r:.80} arrives as {type(value).__name__}, because {cause}")
+    parts = parts_of(value) or {}
+    items = [_mended(of, facts.get(f"/{place}")) for place, of in parts.items()]
+    if type(value) is dict:
+        return dict(zip(items[::2], items[1::2], strict=True))
+    if type(value) in (list, tuple, set, frozenset):
+        return type(value)(items)
+    for place, item in zip(parts, items, strict=True):
+        if place in getattr(value, "__dict__", ()):
+            vars(value)[place] = item
+    return value
 
 
 def of_pydantic(hint: Any) -> Codec:
@@ -82,22 +107,24 @@ def of_pydantic(hint: Any) -> Codec:
             return adapter.validate_json(text)
         except pydantic.ValidationError as error:
             causes = (" ".join([*map(str, of["loc"]), f"({of['msg']})"]) for of in error.errors()[:5])
-            misfit = OtherVersion if any(of["type"] in _OF_VERSIONS for of in error.errors()) else Misfit
-            raise misfit(f"is no valid {error.title}: {', '.join(causes)}") from None
+            raise Misfit(f"is no valid {error.title}: {', '.join(causes)}") from None
 
     def load(sent: Any) -> Any:
-        _mend(value := validate(json.dumps(sent)), noted("models") or {})
-        return value
+        return _mended(validate(json.dumps(sent)), noted("models"))
+
+    def differs(one: Any, other: Any) -> Any:
+        return one != other and adapter.dump_python(one, round_trip=True) != adapter.dump_python(other, round_trip=True)
 
     def dump_with(value: Any, by_alias: bool) -> Any:
         text = built(type(value), lambda _: adapter.dump_json(value, by_alias=by_alias, round_trip=True), value)
         read = validate(text)
-        if read != value and adapter.dump_python(read, round_trip=True) != adapter.dump_python(value, round_trip=True):
-            raise Misfit("would arrive changed, as a SecretStr does, or a datetime in a field of type Any")
-        if is_model and type(read) is not hint:
-            doubt()
-        else:
-            _note_changes(value, read)
+        doubt(is_replaced := is_model and type(read) is not hint)
+        facts = {} if is_replaced else _facts(value, read)
+        if differs(read, value) and differs(read := _mended(read, facts), value):
+            cause = "pydantic writes it as JSON, hides secrets, and runs its validators again"
+            raise Misfit(f"would arrive changed ({change_of(value, read) or 'it is unequal'}), because {cause}")
+        if facts:
+            note("models", facts)
         return json.loads(text)
 
     def dump(value: Any) -> Any:
@@ -116,7 +143,7 @@ def of_pydantic(hint: Any) -> Codec:
 _of_subclass = functools.lru_cache(maxsize=1024)(of_pydantic)
 
 
-def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[str], has_notes: bool) -> Codec:
+def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[str]) -> Codec:
     """Returns the codec of a dataclass or a `NamedTuple`. Its constructor does not take the `later` fields."""
     is_tuple, source = issubclass(kind, tuple), getattr(kind.__init__, "__code__", None)
     may_convert = not is_tuple and (
@@ -149,22 +176,32 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
     def dump(value: Any) -> Any:
         sent = fields.dump(values := fields_of(_exactly(value, kind), names))
         doubt(is_derived_tuple or not known.issuperset(getattr(value, "__dict__", ())))
-        if may_convert and not trial(values)[1]:
-            note("built", True)
+        again, has_kept = trial(values) if may_convert else (None, True)
+        if not has_kept:
+            note("built", True, of_whole=True)
+            # The constructor would derive these from values that it has converted twice.
+            derived = {
+                name: of
+                for name, of in getattr(value, "__dict__", {}).items()
+                if name not in known and type(of) in SCALARS and (again is None or getattr(again, name, of) != of)
+            }
+            if derived or again is None:
+                note("derived", derived)
         return sent
 
     def load(sent: Any) -> Any:
         values = fields.load(sent)
         value, has_kept = trial(values) if may_convert else (None, False)
-        if noted("built") and not is_tuple and (value is not None or values.keys() == known):
-            return assign(object.__new__(kind) if value is None else value, values)
+        if may_convert and noted("built", of_whole=True):
+            derived = noted("derived")
+            if value is not None or (derived is not None and values.keys() == known):
+                return assign(object.__new__(kind) if value is None else value, (derived or {}) | values)
         if value is None:
             return built(kind, construct, values)
-        # A conversion that is harmless to repeat, such as `lower()`, still applies to the data of other languages.
-        if has_kept or trial(fields_of(value, values))[1]:
-            return value
-        if has_notes:
-            warn_once(f"{kind.__name__} converts its fields when it is made; a job's data counts as converted already")
-        return assign(value, values)
+        # A conversion such as `lower()` is harmless to repeat.
+        if not (has_kept or trial(fields_of(value, values))[1]):
+            cause = "data that a Python library before 0.4.0 has made of such an object is converted twice"
+            warn_once(f"{kind.__name__} converts its fields when it is made; {cause}")
+        return value
 
     return Codec(dump, load)

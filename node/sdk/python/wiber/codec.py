@@ -1,23 +1,36 @@
 """What all codecs share: their errors, their notes, and the check that a value arrives as it was sent.
 
 JSON lacks some facts, such as the unset fields of a model. Other languages read that JSON, and a join recognizes its
-children by it, so those facts travel beside it as notes. Only arguments have room for notes; other values warn.
+children by it, so those facts travel beside it as notes. Older readers ignore them.
 """
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import functools
 import json
+import re
+import zlib
+import zoneinfo
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import datetime, time, timezone
 from enum import Enum
 from typing import Any, NamedTuple
 
+from .message import Encoded, encoded
 from .notices import SCALARS, warn_once
 
 Convert = Callable[[Any], Any]
 ALL_SET = "arrives with all of its fields marked as set"
+#: Longer notes are compressed.
+_PLAIN_BYTES = 160
+#: The room for notes in a content type, which has at most 256 bytes.
+_TYPE_ROOM = 232
+#: The position of an item in the key of a note.
+_POSITION = re.compile(r"(?<=/)(0|[1-9][0-9]{0,5})(?=[/:])")
+_JSON, _PARAMETER = json.JSONEncoder(separators=(",", ":")), ";wiber="
 
 
 class Misfit(Exception):
@@ -29,17 +42,27 @@ class Misfit(Exception):
         return f"{self.path.lstrip('.') or 'the value'} {self.args[0]}"
 
 
-class OtherVersion(Misfit):
-    """A field or a choice is unknown or missing, so the value may fit another version of the program."""
-
-
 class Codec(NamedTuple):
     dump: Convert
     load: Convert
 
 
+def _in_runs(notes: dict[str, Any]) -> dict[str, Any]:
+    """Lets neighbouring items with the same note share an entry, so that a long list fits."""
+    found, runs = dict[str, Any](), dict[Any, list[Any]]()
+    for key, fact in notes.items():
+        if not (item := max(_POSITION.finditer(key), key=lambda of: int(of[0]), default=None)):
+            found[key] = fact
+        elif (run := runs.get(around := (key[: item.start()], key[item.end() :]))) and run[3:] == [int(item[0]), fact]:
+            run[3] += 1
+        else:
+            runs[around] = [*around, int(item[0]), int(item[0]) + 1, fact]
+            found.setdefault("runs", []).append(runs[around])
+    return found
+
+
 class Notes:
-    """The notes of one value. Each key is the path of a part, a colon, and the kind of the note."""
+    """The notes of one value. A key is the kind of its note. For a part, a path and a colon precede it."""
 
     path = ""
     #: Whether the value may arrive changed in spite of its notes.
@@ -55,23 +78,31 @@ class Notes:
         finally:
             _NOTES.reset(token)
 
+    def packed(self) -> str:
+        """Returns a text that fits into `tracestate` and into a content type."""
+        if not self.found:
+            return ""
+        if len(text := _JSON.encode(self.found).encode()) > _PLAIN_BYTES:
+            text = zlib.compress(_JSON.encode(_in_runs(self.found)).encode())
+        return base64.urlsafe_b64encode(text).decode().rstrip("=")
+
     def adopt(self) -> None:
         """Makes the notes of a trial those of the part that is being dumped."""
         if outer := _NOTES.get():
-            outer.found.update({outer.path + key: fact for key, fact in self.found.items()})
+            outer.found.update({outer.path + key if ":" in key else key: fact for key, fact in self.found.items()})
             outer.is_doubtful |= self.is_doubtful
 
 
 _NOTES: ContextVar[Notes | None] = ContextVar("wiber.notes", default=None)
 
 
-def note(kind: str, fact: object) -> None:
+def note(kind: str, fact: object, of_whole: bool = False) -> None:
     if notes := _NOTES.get():
-        notes.found[f"{notes.path}:{kind}"] = fact
+        notes.found[kind if of_whole else f"{notes.path}:{kind}"] = fact
 
 
-def noted(kind: str) -> Any:
-    return notes.found.get(f"{notes.path}:{kind}") if (notes := _NOTES.get()) else None
+def noted(kind: str, of_whole: bool = False) -> Any:
+    return notes.found.get(kind if of_whole else f"{notes.path}:{kind}") if (notes := _NOTES.get()) else None
 
 
 def doubt(is_doubtful: bool = True) -> None:
@@ -79,12 +110,12 @@ def doubt(is_doubtful: bool = True) -> None:
         notes.is_doubtful = True
 
 
-def part(place: str | int, convert: Convert, value: Any, position: int | str = "") -> Any:
-    """Converts a part of a value. `position` tells apart the entries of a `dict`, whose keys may be secret."""
+def part(place: str | int, convert: Convert, value: Any, key: str | None = None) -> Any:
+    """Converts a part of a value. Errors name its `place`, and not its `key` in a `dict`, which may be secret."""
     if AS_IS.get(type(value)) is convert:
         return value
     if notes := _NOTES.get():
-        outer, notes.path = notes.path, f"{notes.path}/{place}{position}"
+        outer, notes.path = notes.path, f"{notes.path}/{place if key is None else key}"
     try:
         return convert(value)
     except Misfit as misfit:
@@ -112,11 +143,31 @@ def _scalar(kind: type, value: Any) -> Any:
 AS_IS: dict[type, Convert] = {kind: functools.partial(_scalar, kind) for kind in (str, int, bool, type(None))}
 
 
-def built(kind: type, build: Convert, value: Any, misfit: type[Misfit] = Misfit) -> Any:
+def built(kind: type, build: Convert, value: Any) -> Any:
     try:
         return build(value)
     except (ValueError, TypeError, ArithmeticError, AssertionError) as error:
-        raise misfit(f"is no valid {kind.__name__} ({type(error).__name__})") from None
+        raise Misfit(f"is no valid {kind.__name__} ({type(error).__name__})") from None
+
+
+def zone_of(value: Any) -> dict[str, Any]:
+    """Returns what ISO 8601 lacks of a time."""
+    zone = getattr(value, "tzinfo", None)
+    is_named = type(zone) is timezone and zone.tzname(None) != timezone(zone.utcoffset(None)).tzname(None)
+    facts = {"key": getattr(zone, "key", None), "name": is_named and value.tzname(), "fold": getattr(value, "fold", 0)}
+    return {name: fact for name, fact in facts.items() if fact}
+
+
+def with_zone(value: Any, zone: dict[str, Any] | None) -> Any:
+    if not zone:
+        return value
+    value = value.replace(fold=zone.get("fold", 0))
+    if "key" in zone:
+        with contextlib.suppress(zoneinfo.ZoneInfoNotFoundError):
+            if (local := value.replace(tzinfo=zoneinfo.ZoneInfo(zone["key"]))).utcoffset() == value.utcoffset():
+                return local
+        warn_once(f"a time in {zone['key']!r:.80} arrives with a fixed offset; give its reader its writer's tzdata")
+    return value.replace(tzinfo=timezone(value.utcoffset(), zone["name"])) if "name" in zone else value
 
 
 def parts_of(value: Any) -> Mapping[Any, Any] | None:
@@ -158,33 +209,59 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
             other = others.get(place, one)
             if not (type(one) in SCALARS and type(one) is type(other) and one == other):
                 yield from changes(one, other, f"{path}/{place}", (*above, id(sent)))
-    elif isinstance(sent, datetime) and getattr(sent.tzinfo, "key", None) != getattr(read.tzinfo, "key", None):
-        yield path, sent, "arrives with a fixed offset in place of its time zone"
-    elif isinstance(sent, datetime) and sent.tzinfo is None and sent.fold != read.fold:
-        yield path, sent, "arrives without its fold"
+    elif isinstance(sent, datetime | time) and zone_of(sent) != zone_of(read):
+        yield path, sent, "arrives without its time zone or fold"
     # A lock equals only itself, NaN not even that, and the comparison of arrays gives no bool.
     elif (
         (sent.__class__.__eq__ is not object.__eq__ or isinstance(sent, Enum))
         and (sent == read) is False
-        and repr(sent) != repr(read)
+        and (repr(sent) != repr(read) or hasattr(sent, "get_secret_value"))
     ):
         yield path, sent, "arrives with another value"
 
 
-def warn_of_change(what: str, codec: Codec, value: Any, sent: Any, notes: Notes) -> None:
+def change_of(sent: Any, read: Any) -> str | None:
+    """Describes one change. That of a value goes before unset fields, which it can cause."""
+    found = min(changes(sent, read), key=lambda change: change[2] == ALL_SET, default=None)
+    # Without positions, a warning comes only once.
+    place = ".".join(of for of in found[0].split("/")[1:] if not of.isdigit()) if found else ""
+    return found and f"{f'the field {place}' if place else 'a value'} of type {type(found[1]).__name__} {found[2]}"
+
+
+def unpacked(text: str) -> Notes:
     try:
-        found = changes(value, notes.run(codec.load, sent))
-        change = next((f"a value of type {type(of).__name__} {how}" for _, of, how in found), None)
-    except Misfit as misfit:
-        change = f"{misfit} when it is read back"
-    if change:
-        warn_once(f"in {what}, {change}; if that matters, convert it first, or annotate its exact type")
+        raw = base64.urlsafe_b64decode(f"{text}==")
+        found = json.loads(raw if raw.startswith(b"{") else zlib.decompress(raw))
+        for before, after, start, end, fact in found.pop("runs", ()):
+            found.update({f"{before}{at}{after}": fact for at in range(10**6)[start:end]})
+        return Notes(found)
+    except (ValueError, zlib.error):
+        raise Misfit("has notes that this library has not written") from None
 
 
-def dump_without_notes(what: str, codec: Codec, value: Any) -> Any:
-    if AS_IS.get(type(value)) is codec.dump:
-        return value
-    sent = (notes := Notes()).run(codec.dump, value)
-    if notes.found or notes.is_doubtful:
-        warn_of_change(what, codec, value, sent, Notes())
-    return sent
+def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> tuple[Any, str]:
+    """Returns the JSON and the packed notes. Warns if the value arrives changed in spite of them."""
+    sent = notes.run(codec.dump, value)
+    if len(packed := notes.packed()) > room:
+        notes.found = {key: fact for key, fact in notes.found.items() if ":" not in key}
+        what, packed, notes.is_doubtful = f"{what}, whose details do not fit beside its JSON", notes.packed(), True
+    if notes.is_doubtful:
+        try:
+            change = change_of(value, notes.run(codec.load, sent))
+        except Misfit as misfit:
+            change = f"{misfit} when it is read back"
+        if change:
+            warn_once(f"in {what}, {change}; if that matters, convert it first, or annotate its exact type")
+    return sent, packed
+
+
+def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
+    """Results, steps and signals have no headers, so their notes are a parameter of their content type."""
+    sent, notes = dump_noted(what, codec, value, Notes(), _TYPE_ROOM)
+    kind, body = encoded(sent, what)
+    return kind + _PARAMETER + notes if notes else kind, body
+
+
+def load_value(codec: Codec, sent: Any, content_type: str | None) -> Any:
+    notes = (content_type or "").partition(_PARAMETER)[2]
+    return unpacked(notes).run(codec.load, sent) if notes else codec.load(sent)

@@ -130,12 +130,18 @@ class Defer(Exception):
 class Reject(Exception):
     """Makes the job a dead letter now."""
 
-    #: It is false for a stored value that another version of the program may understand.
     _is_final = True
 
 
 class InvalidData(Reject):
-    """The job's data does not fit the annotations of its task, or a step's value its type. It is dead at once."""
+    """The job's data does not fit the annotations of its task, or a step's value its type."""
+
+
+def of_other_version(text: str) -> InvalidData:
+    """Returns an error that only fails the attempt, because another version of the program may take the data."""
+    error = InvalidData(text)
+    error._is_final = False
+    return error
 
 
 class TooLarge(Refused, Reject):

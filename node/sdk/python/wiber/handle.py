@@ -56,7 +56,7 @@ class JobHandle(Generic[T_co]):
         self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
         #: The job is a row of an outbox, so the cluster may not have it yet.
         self._is_ahead = False
-        self._rebuild: Callable[[Any], T_co] = lambda value: value
+        self._rebuild: Callable[[Any, str | None], T_co] = lambda value, _: value
 
     @on_loop
     async def aget(self) -> JobRecord | None:
@@ -83,7 +83,7 @@ class JobHandle(Generic[T_co]):
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
-        return self._rebuild(await self._result(timeout, ahead))
+        return self._rebuild(*await self._result(timeout, ahead))
 
     def result(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
         """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
@@ -92,10 +92,10 @@ class JobHandle(Generic[T_co]):
         """
         if asyncio._get_running_loop():
             warn_once(f"a wait for a job of {self.queue} blocks the event loop; write `await job.aresult()`")
-        return self._rebuild(blocking(self._result)(timeout, ahead))
+        return self._rebuild(*blocking(self._result)(timeout, ahead))
 
     @on_loop
-    async def _result(self, timeout: Seconds | None, ahead: bool) -> Any:
+    async def _result(self, timeout: Seconds | None, ahead: bool) -> tuple[Any, str | None]:
         self._check_stored()
         cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
         ahead = ahead or (self._is_ahead and self._job.serial is None)
@@ -213,9 +213,9 @@ class JobHandle(Generic[T_co]):
         if "serial" in job:
             self._job = JobRef(self.queue, self.id, self._client._cluster.id, job["serial"], job.get("offset"))
 
-    def _outcome(self, job: JobFields) -> Any:
+    def _outcome(self, job: JobFields) -> tuple[Any, str | None]:
         self._keep_to(job)
-        return outcome_of(f"the job {self.id} of {self.queue}", job)
+        return outcome_of(f"the job {self.id} of {self.queue}", job), job.get("result_type")
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.queue} {self.id}>"

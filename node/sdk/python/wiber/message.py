@@ -8,10 +8,12 @@ import json
 import math
 import os
 import re
+import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextvars import ContextVar
 from datetime import datetime, timezone
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict
 from urllib.parse import quote
 
 from . import tracing
@@ -158,10 +160,26 @@ class JobOptions(Options, total=False):
     commits. Default: the job is stored at once."""
 
 
-class CallData(dict[str, Any]):
-    """The arguments of a task as JSON, and the value of their header `job-call`."""
+class Call(NamedTuple):
+    """The call of a task that is becoming a job. It goes around overridden methods, which may copy the data."""
 
-    header = ""
+    task: str
+    notes: str
+
+
+CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
+
+
+def _mark_of(name: str | None, body: bytes) -> str:
+    """An older worker passes `tracestate` on to further jobs, so the notes in it name their own job."""
+    return f"{tracing.OWN_STATE}{zlib.crc32(body, zlib.crc32(str(name).encode())):x}."
+
+
+def notes_of(job: Message | Record) -> str | None:
+    if tracing.OWN_STATE in (state := job.headers.get("tracestate", "")):
+        own = state.partition(_mark_of(job.headers.get(JOB_NAME), job.body))[2]
+        return job.headers.get(JOB_CALL) or own.partition(",")[0]
+    return job.headers.get(JOB_CALL)
 
 
 def encoded(data: Any, what: str) -> Encoded:
@@ -297,12 +315,17 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
-    if isinstance(data, CallData):
+    if (call := CALL.get()) and call.task == name:
         # A handler may pass on the headers of its own job.
-        rest["headers"].pop(JOB_CALL, None)
-        if data.header:
-            rest["headers"][JOB_CALL] = data.header
-        data = dict(data)
+        headers = rest["headers"] = tracing.without_own(rest["headers"])
+        headers.pop(JOB_CALL, None)
+        if call.notes and rest.get("id") is None:
+            headers[JOB_CALL] = call.notes
+        elif call.notes:
+            # Only trace headers may differ in a repeat, which can come from a producer that writes other notes, or none.
+            own = _mark_of(name, encoded(data, f"the data for {queue}")[1]) + call.notes
+            others = (tracing.headers() | headers).get("tracestate")
+            headers["tracestate"] = f"{own},{others}" if others else own
     message = Message(queue, data, **rest)
     message.declaration, message.terms = declaration, terms_of(options) if options else b""
     message._given = options

@@ -15,8 +15,8 @@ from .client import Client
 from .declarations import by
 from .errors import Refused, Seconds, WiberError
 from .handle import JobHandle
-from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
-from .notices import is_overridden, with_unit
+from .message import CALL, JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
+from .notices import is_overridden, warn_once, with_unit
 from .outbox import writing
 from .steering import Limit, Steering
 from .steps import STEP, Step
@@ -180,6 +180,9 @@ class Queue(Steering):
 
     def _to_send(self, stack: ExitStack, data: Any, options: JobOptions) -> tuple[Message, Any]:
         if not is_overridden(self.message):
+            return self._begin(stack, "send", data, options)
+        if (call := CALL.get()) and call.task == options.get("name"):
+            warn_once(f"the enqueue of a task of {self.name} skips your `message`; to add headers, use a middleware")
             return self._begin(stack, "send", data, options)
         token = _SENDING.set([stack])
         try:

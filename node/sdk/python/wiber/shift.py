@@ -61,7 +61,8 @@ class Shift:
         self._max_deliveries: int | None = None
         self._limits = Limits()
         self._deaths: asyncio.Task[None] | None = None
-        self._must_rejoin = self._has_rested = self._has_rate = False
+        self._must_rejoin = self._has_rested = False
+        self._known_settings: dict[str, Any] = {}
         #: The newest lease of each job.
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
@@ -148,8 +149,7 @@ class Shift:
     async def _learn_limit(self) -> None:
         settings = await self._settings() if self.cluster.is_older or (self.pool and self.pool.turns) else {}
         self._max_deliveries = settings.get("max_deliveries") if self.cluster.is_older else None
-        # Each lane can have a rate of its own.
-        self._has_rate = any(map(settings.get, ("rate", "lane_rate", "lanes")))
+        self._known_settings = settings
 
     async def _follow_deaths(self) -> None:
         while True:
@@ -250,7 +250,7 @@ class Shift:
                 lease = self._take(Job(fields), connection, contact.has_stalled())
                 if turns and seat:
                     seat.add(lease)
-                    turns.review_in()
+                    turns.note_job()
             elif text.startswith("ENDED "):
                 if text.split()[2] == "no_group":
                     cluster.declarations.forget_queue(worker.queue._declaration)
@@ -271,9 +271,10 @@ class Shift:
                 self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
             limit = worker.concurrency
             if turns and welcome:
-                limit = turns.limit(limit, len(self.running)) if has_turn else limit
-                seat = Seat(self.running, worker.concurrency, limit, self._has_rate, rest)
-            work = line("WORK", self.name, GROUP, max_in_flight=limit)
+                limit = turns.limit(limit, self.running) if has_turn else limit
+                drain = functools.partial(connection.send, line("DRAIN", self.name, GROUP))
+                seat = Seat(self.running, worker.concurrency, limit, self._known_settings, rest, drain)
+            work = line("WORK", self.name, GROUP, max_in_flight=seat.limit if seat else limit)
             # The end of this connection counts as a crash, so it stays until `_leave` has ended.
             connection.on_push, connection.closes_when_silent = take, False
             try:

@@ -9,11 +9,12 @@ import types
 import typing
 from collections import abc
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
-from .codec import Codec, Misfit, OtherVersion, dump_without_notes
-from .errors import InvalidData
-from .message import Encoded, decoded, encoded
+from .codec import Codec, Misfit, dump_value, load_value, part
+from .errors import InvalidData, of_other_version
+from .message import Encoded, decoded
 from .values import Compiler
 
 _AS_IS = Codec(lambda value: value, lambda value: value)
@@ -21,7 +22,7 @@ _PLAIN = (str, bytes, bytearray, memoryview, int, float, bool, type(None))
 
 
 def _return_type(function: Callable[..., object]) -> Any:
-    while isinstance(function, functools.partial):
+    while isinstance(function, partial):
         function = function.func
     if isinstance(function, type):
         return function
@@ -52,7 +53,7 @@ def codec_for(what: str, hint: Any, function: Callable[..., object] | None = Non
 
 def dump(what: str, codec: Codec, value: Any) -> Encoded:
     try:
-        return encoded(dump_without_notes("the value of a step", codec, value), "the value of a step")
+        return dump_value("the value of a step", codec, value)
     except (Misfit, TypeError, ValueError, RecursionError) as error:
         advice = "return JSON, such as an id, or name the type by the function's annotation or by returns="
         raise InvalidData(f"{what} has run, but its value cannot be stored: {error}; {advice}") from None
@@ -61,15 +62,18 @@ def dump(what: str, codec: Codec, value: Any) -> Encoded:
 def dump_by_class(what: str, value: Any) -> Encoded:
     """For a value whose reader names its type."""
 
-    def plain(part: Any) -> Any:
-        if isinstance(part, dict):
-            return {key: plain(item) for key, item in part.items()}
-        if type(part) in (list, tuple):
-            return list(map(plain, part))
-        return part if isinstance(part, _PLAIN) else dump_without_notes(what, codec_for(what, type(part)), part)
+    def convert(way: int, model: Any, given: Any) -> Any:
+        """Dumps or loads by the classes in `model`."""
+        if isinstance(model, _PLAIN):
+            return given
+        if isinstance(model, dict):
+            return {key: part("<value>", partial(convert, way, of), given[key], str(key)) for key, of in model.items()}
+        if type(model) in (list, tuple):
+            return [part(at, partial(convert, way, of), given[at]) for at, of in enumerate(model)]
+        return codec_for(what, type(model))[way](given)
 
     try:
-        return encoded(plain(value), what)
+        return dump_value(what, Codec(partial(convert, 0, value), partial(convert, 1, value)), value)
     except Misfit as misfit:
         raise TypeError(f"{what} does not fit its class: {misfit}") from None
 
@@ -89,8 +93,6 @@ def value_of(step: Mapping[str, Any]) -> Any:
 def load(what: str, codec: Codec, step: Mapping[str, Any], empty: object = None) -> Any:
     """`empty` takes the place of a value that is absent or null."""
     try:
-        return codec.load(empty if (value := value_of(step)) is None else value)
+        return load_value(codec, empty if (value := value_of(step)) is None else value, step.get("content_type"))
     except (Misfit, ValueError, RecursionError) as error:
-        invalid = InvalidData(f"the stored value of {what} does not fit its type: {error}")
-        invalid._is_final = not isinstance(error, OtherVersion)
-        raise invalid from None
+        raise of_other_version(f"the stored value of {what} does not fit its type: {error}") from None

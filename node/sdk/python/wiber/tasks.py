@@ -8,18 +8,19 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Coroutine
+from contextvars import Token
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, TypeVar, overload
 
 from . import calls
 from .children import RESULT_LOADERS
 from .cluster import log
-from .codec import Codec, Misfit, OtherVersion, dump_without_notes
-from .errors import InvalidData, ResultMissing, Seconds, UnknownTask, seconds
+from .codec import Codec, Misfit, dump_value, load_value
+from .errors import InvalidData, ResultMissing, Seconds, of_other_version, seconds
 from .finality import validating
 from .handle import JobHandle
 from .job import Job
-from .message import JOB_CALL, JobOptions, label, refuse_others, terms_of, word
+from .message import CALL, Call, Encoded, JobOptions, label, notes_of, refuse_others, terms_of, word
 from .middleware import OnDead, checked_hook, signature_of
 from .notices import warn_once
 from .values import Compiler, record
@@ -72,17 +73,27 @@ class TaskCall(Generic[P, T]):
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
         """Adds a job that calls the function with these arguments."""
-        task = self._task
-        return task._typed(task.queue.enqueue(task._data(args, kwargs), **self._options))
+        data, token = self._task._begin_call(args, kwargs)
+        try:
+            return self._task._typed(self._task.queue.enqueue(data, **self._options))
+        finally:
+            CALL.reset(token)
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
         """Adds a job that calls the function with these arguments."""
-        task = self._task
-        return task._typed(await task.queue.aenqueue(task._data(args, kwargs), **self._options))
+        data, token = self._task._begin_call(args, kwargs)
+        try:
+            return self._task._typed(await self._task.queue.aenqueue(data, **self._options))
+        finally:
+            CALL.reset(token)
 
     def message(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskMessage[T]:
         """Returns the job for `Queue.enqueue_many`, `Client.batch`, `Job.enqueue` or `Job.join`."""
-        return typing.cast("TaskMessage[T]", self._task.queue.message(self._task._data(args, kwargs), **self._options))
+        data, token = self._task._begin_call(args, kwargs)
+        try:
+            return typing.cast("TaskMessage[T]", self._task.queue.message(data, **self._options))
+        finally:
+            CALL.reset(token)
 
 
 def _module_of(function: Callable[..., object]) -> str:
@@ -146,7 +157,7 @@ class Task(TaskCall[P, T]):
     @functools.cached_property
     def _codecs(self) -> tuple[Codec, Codec]:
         """Those of the arguments and the result. They are made late, because annotations may name later classes."""
-        compiler, fields = Compiler(has_notes=True), {}
+        compiler, fields = Compiler(), {}
         try:
             hints = typing.get_type_hints(self.function, include_extras=True)
             for name, of in self._signature.parameters.items():
@@ -160,7 +171,7 @@ class Task(TaskCall[P, T]):
                 elif of.default is None:
                     hint = typing.Optional[hint]  # noqa: UP045 - Not every annotation has `|`.
                 fields[name] = compiler.codec(hint)
-            return record(fields, self._required), Compiler().codec(hints.get("return", Any))
+            return record(fields, self._required), compiler.codec(hints.get("return", Any))
         except NameError as error:
             advice = "define or import it at the top level of its module, and not under TYPE_CHECKING"
             raise TypeError(f"the task {self.name} needs its annotations, but the {error}; {advice}") from None
@@ -172,13 +183,16 @@ class Task(TaskCall[P, T]):
         return "; if its decorator adds or takes arguments, call it from a plain task" if self._is_decorated else ""
 
     @validating
-    def _data(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def _begin_call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Token[Call | None]]:
         codec, keywords = self._codecs[0], list(kwargs) if self._is_decorated else None
         try:
             # `bind` is slow, and the codec finds missing arguments, too.
             if kwargs or len(args) != len(self._positional):
-                return calls.dump(self.name, codec, self._signature.bind(*args, **kwargs).arguments, keywords)
-            return calls.dump(self.name, codec, dict(zip(self._positional, args, strict=True)), keywords)
+                arguments = dict(self._signature.bind(*args, **kwargs).arguments)
+            else:
+                arguments = dict(zip(self._positional, args, strict=True))
+            data, notes = calls.dump(self.name, codec, arguments, keywords)
+            return data, CALL.set(Call(self.name, notes))
         except (Misfit, TypeError) as error:
             options = (kwargs.keys() & JobOptions.__optional_keys__) - {"name", *self._signature.parameters}
             advice = f"; for an option of the job, write task.options({min(options)}=…).enqueue(…)" if options else ""
@@ -188,10 +202,10 @@ class Task(TaskCall[P, T]):
         function: Callable[..., Any] = self.function
         try:
             data = {} if job.text in ("", "null") else job.data
-            arguments, keywords = calls.load(self.name, self._codecs[0], data, job.headers.get(JOB_CALL))
-        except OtherVersion as error:
-            raise UnknownTask(f"the data does not fit this worker's version of the task {self.name}: {error}") from None
-        except (Misfit, ValueError, RecursionError) as error:
+            arguments, keywords = calls.load(self.name, self._codecs[0], data, notes_of(job))
+        except Misfit as error:
+            raise of_other_version(f"the data does not fit the task {self.name}: {error}") from None
+        except (ValueError, RecursionError) as error:
             raise InvalidData(f"the data does not fit the task {self.name}: {error}") from None
         if keywords is None and self._takes_names:
             if self._is_decorated and arguments:
@@ -201,15 +215,15 @@ class Task(TaskCall[P, T]):
         args, kwargs = calls.spread(self._signature, arguments, keywords)
         return function(*args, **kwargs)
 
-    def _dump_result(self, value: Any) -> Any:
+    def _dump_result(self, value: Any) -> Encoded:
         try:
-            return dump_without_notes(f"the result of the task {self.name}", self._codecs[1], value)
+            return dump_value(f"the result of the task {self.name}", self._codecs[1], value)
         except Misfit as misfit:
             raise TypeError(f"the result does not fit the task {self.name}: {misfit}") from None
 
-    def _load_result(self, value: Any) -> Any:
+    def _load_result(self, value: Any, content_type: str | None) -> Any:
         try:
-            return self._codecs[1].load(value)
+            return load_value(self._codecs[1], value, content_type)
         except Misfit as misfit:
             raise ResultMissing(
                 f"the job is done, but its result does not fit the task {self.name}: {misfit}"

@@ -25,7 +25,7 @@ from .access import Access
 from .client import VARIABLES, Client, default_client
 from .errors import JobCancelled, JobLost, Reject, WiberError
 from .job import CURRENT, Job
-from .message import JOB_CALL, JOB_NAME, TYPE, CallData, Message, decoded, encoded, new_id, type_of
+from .message import JOB_NAME, TYPE, Message, decoded, encoded, new_id, notes_of, type_of
 from .step_requests import Find, ReadChildren, Report, StepRequest, Write
 from .step_values import document_of, dump_by_class, value_of
 from .tasks import Task
@@ -85,8 +85,8 @@ class Captured(list[Enqueued]):
 
     def of(self, task: Task[..., Any]) -> list[dict[str, Any]]:
         """Returns the arguments of each job of this task, by name, as the function would get them."""
-        own = [job.data for job in self if (job.queue, job.name) == (task.queue.name, task.name)]
-        return [calls.load(task.name, task._codecs[0], data, getattr(data, "header", None))[0] for data in own]
+        own = [job for job in self if (job.queue, job.name) == (task.queue.name, task.name)]
+        return [calls.load(task.name, task._codecs[0], job.data, vars(job).get("_notes"))[0] for job in own]
 
     def _drop(self, entry: Enqueued) -> None:
         self[:] = [other for other in self if other is not entry]
@@ -94,11 +94,10 @@ class Captured(list[Enqueued]):
     def _add(self, message: Message) -> None:
         body = _body_fields(message.body)
         data = decoded(type_of(message.headers), body["text"], body.get("data"))
-        if JOB_CALL in message.headers and isinstance(data, dict):
-            data = CallData(data)
-            data.header = message.headers[JOB_CALL]
         options = {name: value for name, value in message._given.items() if name != "name"}
-        self.append(Enqueued(message.topic, message.headers.get(JOB_NAME), data, options))
+        self.append(entry := Enqueued(message.topic, message.headers.get(JOB_NAME), data, options))
+        if notes := notes_of(message):
+            vars(entry)["_notes"] = notes
 
 
 class _NoCluster(clusters.Cluster):
@@ -139,6 +138,8 @@ class MadeJob(Job):
         self.reported: list[Report] = []
         """The fraction and the text of each call of `progress`."""
         self._link = self._serve
+        #: The steps that runs have stored, with their notes.
+        self._written: dict[str, dict[str, Any]] = {}
         self._listed: dict[str, list[Message]] = {}
         #: The joins whose lists have ended, and those that a run has got past.
         self._sealed, self._complete = set[str](), set[str]()
@@ -167,6 +168,8 @@ class MadeJob(Job):
     async def _serve(self, request: StepRequest) -> Any:
         match request:
             case Find("step", name) if name in self.steps:
+                if name in self._written and value_of(self._written[name]) == self.steps[name]:
+                    return self._written[name]
                 return document_of(dump_by_class(f"the step {name}", self.steps[name]))
             case Find("wait", name) if name in self.signals:
                 self._passing().warn_of_caught(name)
@@ -191,7 +194,8 @@ class MadeJob(Job):
         if write.kind == "join":
             return self._store_piece(write)
         if write.value:
-            self.steps[write.name] = value_of(document_of(write.value))
+            self._written[write.name] = document_of(write.value)
+            self.steps[write.name] = value_of(self._written[write.name])
         for message in write.messages:
             self._list(message)
         return write.kind == "step"

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from .job import Job
 
 MESSAGE_ID = "messaging.message.id"
+#: The entry of `tracestate` that has the notes of a task's call.
+OWN_STATE = "wiber="
 
 
 @functools.cache
@@ -30,6 +32,12 @@ def headers() -> dict[str, str]:
 
         propagate.inject(found)
     return {name: found[name] for name in ("traceparent", "tracestate") if name in found}
+
+
+def without_own(headers: dict[str, str]) -> dict[str, str]:
+    if OWN_STATE not in (state := headers.get("tracestate", "")):
+        return headers
+    return headers | {"tracestate": ",".join(of for of in state.split(",") if not of.startswith(OWN_STATE))}
 
 
 def _has_provider() -> bool:
@@ -50,7 +58,7 @@ class _Span:
             "messaging.operation.type": operation,
             "messaging.destination.name": topic,
         }
-        self._job, self._parent = job, propagate.extract(job.headers) if job else None
+        self._job, self._parent = job, propagate.extract(without_own(job.headers)) if job else None
         creation = trace.get_current_span(self._parent).get_span_context()
         # The messages of a batch carry the contexts in which they were made, and not that of their sending.
         sender = trace.SpanKind.CLIENT if attributes.get("messaging.batch.message_count") else trace.SpanKind.PRODUCER

@@ -3,6 +3,9 @@
 The cluster limits each membership on its own, and an idle worker must listen to all its queues. So a job can arrive
 without a free child. Its queue then *rests*: it gives that job back as unsent, and gets no further ones. The resting
 queues take turns at the children that become free. Each joins again with a limit of so many jobs.
+
+A job that goes back has used up a start of its queue's rate. So such a queue rests before it gets a job too many, and
+keeps one that has come nevertheless.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from . import threads
 
@@ -21,18 +24,38 @@ if TYPE_CHECKING:
 _PATIENCE_SECONDS = 0.1
 #: It may wait so long while children do become free, so that short jobs need no rests. A turn lasts as long.
 _TURN_SECONDS = 0.5
+#: A job of a queue with a rate may wait so long.
+_RATED_SECONDS = 5
 #: A queue that has its turn holds up the next one for at most so long: until it has joined, and then until its jobs come.
 _JOIN_SECONDS, _ARRIVAL_SECONDS = 1, 0.01
+#: By then, a job's lease has learnt that its child has ended it.
+_SETTLE_SECONDS = 0.001
+
+
+def _places(concurrency: int, running: set[Lease]) -> int:
+    """A job that is being answered needs no child, so a join can overlap with its commit."""
+    return concurrency - len(running) + min(sum(lease.is_answering for lease in running), concurrency)
 
 
 class Seat:
     """One membership. `stop` gives back the jobs after a receipt, and `running` has those of earlier memberships, too."""
 
     def __init__(
-        self, running: set[Lease], concurrency: int, limit: int, has_rate: bool, stop: Callable[[str | None], None]
+        self,
+        running: set[Lease],
+        concurrency: int,
+        limit: int,
+        settings: dict[str, Any],
+        stop: Callable[[str | None], None],
+        drain: Callable[[], object],
     ) -> None:
-        self._running, self._concurrency, self._limit, self._stop = running, concurrency, limit, stop
-        self.has_rate, self.since = has_rate, threads.now()
+        # Each lane can have a rate of its own.
+        self.has_rate, rate = any(map(settings.get, ("rate", "lane_rate", "lanes"))), settings.get("rate")
+        #: Whether starts are so rare that each job is worth a join.
+        self.is_scarce = bool(rate and rate["per_ms"] / rate["count"] >= 1000 * _TURN_SECONDS)
+        self._running, self._concurrency, self._stop = running, concurrency, stop
+        self.limit, self.since = 1 if self.is_scarce else limit, threads.now()
+        self.drain = drain
         self.has_turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         #: The unanswered deliveries in their order, each with its arrival and the receipt before it.
         self.held: list[tuple[Lease, float, str | None]] = []
@@ -45,22 +68,28 @@ class Seat:
 
     @property
     def wanted(self) -> int:
-        return self._concurrency - len(self._running)
+        return _places(self._concurrency, self._running)
 
     @property
     def room(self) -> int:
-        return self._limit - len(self.held)
+        return self.limit - len(self.held)
+
+    def can_grow(self, spare: int) -> bool:
+        wanted = self.wanted - sum(lease.is_answering for lease, _, _ in self.held)
+        is_worth_it = not self.room or (spare >= wanted and not self.is_scarce)
+        return min(spare, wanted) > self.room and is_worth_it
 
     def waits_since(self) -> float:
         return next((came for lease, came, _ in self.held if not lease.has_started), math.inf)
 
-    def rest(self) -> None:
+    def give_back(self) -> None:
         after = self._last_receipt
         for lease, _, before in reversed(self.held):
             if lease.has_started or lease.receipt != after:
                 break
             lease.withdraw()
             after = before
+        self._last_receipt = after
         self._stop(after)
 
 
@@ -70,9 +99,9 @@ class Turns:
         self._next_turn = self._freed = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    def limit(self, concurrency: int, running: int) -> int:
+    def limit(self, concurrency: int, running: set[Lease]) -> int:
         """Returns the limit of a queue that joins after a rest."""
-        return max(min(self._free(), concurrency - running), 1)
+        return max(min(self._free(), _places(concurrency, running)), 1)
 
     def enter(self, seat: Seat) -> None:
         seat.since = threads.now()
@@ -87,9 +116,13 @@ class Turns:
 
     def note_free_child(self) -> None:
         self._freed = threads.now()
-        self.review_in(0 if self._resting else _ARRIVAL_SECONDS)
+        is_needed = self._resting or any(of.limit < of._concurrency for of in self._open)
+        self.review_in(_SETTLE_SECONDS if is_needed else _ARRIVAL_SECONDS)
 
-    def review_in(self, delay: float = _PATIENCE_SECONDS) -> None:
+    def note_job(self) -> None:
+        self.review_in(0 if any(of.is_scarce for of in self._open) else _PATIENCE_SECONDS)
+
+    def review_in(self, delay: float) -> None:
         if not self._timer or self._timer.when() > threads.now() + delay:
             if self._timer:
                 self._timer.cancel()
@@ -99,9 +132,14 @@ class Turns:
         self._timer, now = None, threads.now()
         long_ago, free = now - _PATIENCE_SECONDS, self._free()
         is_stalled, turn_ago = self._freed < long_ago, now - _TURN_SECONDS
-        self._rest(lambda of: of.waits_since() < (long_ago if is_stalled and not of.has_rate else turn_ago))
-        # A job that goes back has used up a start of its queue's rate, so such a queue rests before it gets one.
-        self._rest(lambda of: of.has_rate and of.room > 0 and free <= 0 and is_stalled)
+        self._rest(lambda of: of.waits_since() < (long_ago if is_stalled else turn_ago))
+        if free <= 0:
+            self._rest(
+                lambda of: of.has_rate and of.room > 0 and (is_stalled or (of.is_scarce and of.since < long_ago))
+            )
+        for rested in self._resting:
+            if rested.has_rate and rested.waits_since() < now - _RATED_SECONDS:
+                rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
             # Otherwise each answer would bring the next job of the same queue.
@@ -110,7 +148,7 @@ class Turns:
             # A child whose job is being answered gets the next job of that membership.
             spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
             if not is_awaited:
-                self._rest(lambda of: min(spare, of.wanted) > of.room and (not of.room or spare >= of.wanted))
+                self._rest(lambda of: of.can_grow(spare))
             if free > 0 and (seat := next((of for of in self._resting if of.wanted > 0), None)):
                 self._resting.remove(seat)
                 self._next_turn = now + _JOIN_SECONDS
@@ -122,4 +160,4 @@ class Turns:
         for seat in list(filter(must, self._open)):
             self._open.remove(seat)
             self._resting.append(seat)
-            seat.rest()
+            (seat.drain if seat.has_rate else seat.give_back)()

@@ -7,14 +7,11 @@ the way. Their errors name places and types, and never values, which may be secr
 from __future__ import annotations
 
 import base64
-import contextlib
 import dataclasses
 import json
 import math
-import re
 import types
 import typing
-import zoneinfo
 from collections import abc
 from collections.abc import Collection, Mapping
 from datetime import date, datetime, time, timedelta
@@ -25,8 +22,23 @@ from typing import Any
 from uuid import UUID
 
 from .classes import of_fields, of_pydantic
-from .codec import AS_IS, Codec, Convert, Misfit, Notes, OtherVersion, built, changes, doubt, expect, note, noted, part
-from .notices import change_in, warn_once
+from .codec import (
+    AS_IS,
+    Codec,
+    Convert,
+    Misfit,
+    Notes,
+    built,
+    doubt,
+    expect,
+    note,
+    noted,
+    part,
+    with_zone,
+    zone_of,
+)
+from .notices import change_in
+from .unions import as_member, union
 
 _LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _SETS = (set, frozenset, abc.Set, abc.MutableSet)
@@ -81,25 +93,12 @@ def _moment(kind: Any) -> Codec:
     def write(value: Any) -> Any:
         if isinstance(value, datetime) and not issubclass(kind, datetime):
             raise Misfit("must be date, not datetime")
-        if zone := getattr(getattr(value, "tzinfo", None), "key", None):
+        if zone := zone_of(value):
             note("zone", zone)
-        if getattr(value, "fold", 0):
-            note("fold", 1)
         return value.isoformat()
 
-    def read(text: str) -> Any:
-        # Python 3.10 does not read the Z that JavaScript writes.
-        value = kind.fromisoformat(text.replace("Z", "+00:00"))
-        value = value.replace(fold=1) if noted("fold") else value
-        if not (zone := noted("zone")):
-            return value
-        with contextlib.suppress(zoneinfo.ZoneInfoNotFoundError):
-            if (local := value.replace(tzinfo=zoneinfo.ZoneInfo(zone))).utcoffset() == value.utcoffset():
-                return local
-        warn_once(f"a time in {zone!r:.80} arrives with a fixed offset; give the worker its producer's tzdata")
-        return value
-
-    return _text(kind, write, read)
+    # Python 3.10 does not read the Z that JavaScript writes.
+    return _text(kind, write, lambda text: with_zone(kind.fromisoformat(text.replace("Z", "+00:00")), noted("zone")))
 
 
 def _literal(choices: tuple[Any, ...]) -> Codec:
@@ -109,54 +108,9 @@ def _literal(choices: tuple[Any, ...]) -> Codec:
         for source, target in zip(sources, targets, strict=True):
             if type(value) is type(source) and value == source:
                 return target
-        raise OtherVersion(f"must be one of {list(sources)}")
+        raise Misfit(f"must be one of {list(sources)}")
 
     return Codec(lambda value: convert(value, choices, sent), lambda value: convert(value, sent, choices))
-
-
-def _union(members: dict[str, Codec], has_notes: bool) -> Codec:
-    """If two members look alike in JSON, a note names the right one. Without notes, an object around the value does."""
-
-    def fitting(convert: Convert) -> dict[str, Any]:
-        found, misfits = {}, []
-        for name, member in members.items():
-            try:
-                found[name] = convert(member)
-            except Misfit as misfit:
-                misfits.append(misfit.with_traceback(None))
-        if not found:
-            kind = OtherVersion if OtherVersion in map(type, misfits) else Misfit
-            raise kind(f"fits no type of its union: {'; '.join(map(str, misfits))}")
-        return found
-
-    def choose(sent: Any) -> tuple[str, Any]:
-        """Prefers a member that loses nothing: a model may ignore fields, and `datetime` also reads a date."""
-        found = list(fitting(lambda member: member.load(sent)).items())
-        for name, value in found if len(found) > 1 else ():
-            with contextlib.suppress(Misfit):
-                if Notes().run(members[name].dump, value) == sent:
-                    return name, value
-        return found[0]
-
-    def dump(value: Any) -> Any:
-        found = fitting(lambda member: (notes := Notes(), notes.run(member.dump, value)))
-        name = min(found, key=lambda name: found[name][0].is_doubtful)
-        notes, sent = found[name]
-        notes.adopt()
-        chosen, read = Notes(notes.found if has_notes else None).run(choose, sent)
-        if chosen not in found and not has_notes:
-            return {"$type": name, "value": sent}
-        if chosen != name and any(changes(value, read)):
-            note("type", name)
-        return sent
-
-    def load(sent: Any) -> Any:
-        name = noted("type")
-        if not has_notes and type(sent) is dict and list(sent) == ["$type", "value"] and sent["$type"] in [*members]:
-            name, sent = sent.values()
-        return members[name].load(sent) if name in members else choose(sent)[1]
-
-    return Codec(dump, load)
 
 
 def _optional(codec: Codec) -> Codec:
@@ -218,22 +172,21 @@ def _mapping(key: Codec, item: Codec) -> Codec:
             raise Misfit(f"of type {type(value).__name__} would arrive as str; annotate the keys with one type")
         return text
 
-    def both(of_key: Convert, of_item: Convert) -> Convert:
-        def convert(items: Any) -> dict[Any, Any]:
-            converted = {
-                part("<key>", of_key, name, at): part("<value>", of_item, value, at)
-                for at, (name, value) in enumerate(expect(items, dict, Mapping).items())
-            }
-            if of_key is dump_key and len(converted) < len(items):
-                raise Misfit("has two keys that look the same in JSON")
-            doubt(type(items) is not dict)
-            return converted
+    def dump(items: Any) -> dict[str, Any]:
+        doubt(type(expect(items, dict, Mapping)) is not dict)
+        texts = [part("<key>", keys.dump, name, f"<{at}>") for at, name in enumerate(items)]
+        if len(set(texts)) < len(texts):
+            raise Misfit("has two keys that look the same in JSON")
+        return {text: part("<value>", item.dump, of, text) for text, of in zip(texts, items.values(), strict=True)}
 
-        return convert
+    def load(items: Any) -> dict[Any, Any]:
+        return {
+            part("<key>", keys.load, text, f"<{at}>"): part("<value>", item.load, of, text)
+            for at, (text, of) in enumerate(expect(items, dict, Mapping).items())
+        }
 
-    if key.dump is AS_IS[str]:
-        return Codec(both(key.dump, item.dump), both(key.load, item.load))
-    return Codec(both(dump_key, item.dump), both(load_key, item.load))
+    keys = key if key.dump is AS_IS[str] else Codec(dump_key, load_key)
+    return Codec(dump, load)
 
 
 def record(fields: Mapping[str, Codec], required: Collection[str]) -> Codec:
@@ -243,9 +196,9 @@ def record(fields: Mapping[str, Codec], required: Collection[str]) -> Codec:
         def convert(values: Any) -> dict[str, Any]:
             if expect(values, dict).keys() != converts.keys():
                 if missing := [name for name in required if name not in values]:
-                    raise OtherVersion(f"lacks {', '.join(missing)}")
+                    raise Misfit(f"lacks {', '.join(missing)}")
                 if unknown := values.keys() - converts.keys():
-                    raise OtherVersion(f"has the unknown field {unknown.pop()!r:.80}")
+                    raise Misfit(f"has the unknown field {unknown.pop()!r:.80}")
             return {name: part(name, converts[name], value) for name, value in values.items()}
 
         return convert
@@ -253,15 +206,10 @@ def record(fields: Mapping[str, Codec], required: Collection[str]) -> Codec:
     return Codec(*(both({name: codec[way] for name, codec in fields.items()}) for way in (0, 1)))
 
 
-def _name_of(hint: Any) -> str:
-    return str(getattr(hint, "__name__", hint))
-
-
 class Compiler:
     """Makes codecs. Raises `TypeError` for a type that JSON cannot carry, and `NameError` for an unknown one."""
 
-    def __init__(self, has_notes: bool = False) -> None:
-        self._has_notes = has_notes
+    def __init__(self) -> None:
         #: The classes and aliases that have been begun. They may contain themselves.
         self._named: dict[Any, Codec] = {}
 
@@ -291,13 +239,8 @@ class Compiler:
             members = sorted(
                 of, key=lambda one: one is float or (one is str and any(isinstance(other, EnumMeta) for other in of))
             )
-            codecs: dict[str, Codec] = {}
-            for member in members:
-                if member is not type(None):
-                    # A name has no module, because that of a script differs in its worker.
-                    name = re.sub(r"[\w<>]+\.", "", str(member)) if typing.get_args(member) else _name_of(member)
-                    codecs[f"{name} {len(codecs)}" if name in codecs else name] = self.codec(member)
-            codec = codecs[name] if len(codecs) == 1 else _union(codecs, self._has_notes)
+            codecs = [(member, self.codec(member)) for member in members if member is not type(None)]
+            codec = codecs[0][1] if len(codecs) == 1 else union(codecs)
             return _optional(codec) if len(codecs) < len(of) else codec
         if kind is tuple and of and of[-1] is not ...:
             return _tuple(list(map(self.codec, of)))
@@ -316,7 +259,9 @@ class Compiler:
                 )
                 variables = {name: variables.get(given, given) for name, given in inherited} | variables
             is_alias = type(kind).__name__ == "TypeAliasType"
-            named[hint] = self.codec(kind.__value__, variables) if is_alias else self._of_class(kind, variables)
+            named[hint] = (
+                self.codec(kind.__value__, variables) if is_alias else as_member(hint, self._of_class(kind, variables))
+            )
         return self._named[hint]
 
     def _of_class(self, kind: Any, variables: Mapping[Any, Any]) -> Codec:
@@ -342,17 +287,14 @@ class Compiler:
             return of_pydantic(kind)
         if isinstance(kind, type):
             if issubclass(kind, Enum):
-                return Codec(
-                    lambda value: _plain(expect(value, kind).value),
-                    lambda value: built(kind, kind, value, OtherVersion),
-                )
+                return Codec(lambda value: _plain(expect(value, kind).value), lambda value: built(kind, kind, value))
             if issubclass(kind, (date, time)):
                 return _moment(kind)
             if issubclass(kind, (UUID, PurePath)):
                 return _text(kind, str, kind)
             if any(hasattr(kind, mark) for mark in ("__dataclass_fields__", "__required_keys__", "_field_defaults")):
                 return self._of_fields(kind, variables)
-        name = _name_of(kind)
+        name = getattr(kind, "__name__", kind)
         raise TypeError(f"JSON cannot carry the type {name}; pass an id, a dataclass or a pydantic model instead")
 
     def _of_fields(self, kind: Any, variables: Mapping[Any, Any]) -> Codec:
@@ -374,4 +316,4 @@ class Compiler:
             missing = dataclasses.MISSING
             required = [of.name for of in own if of.init and of.default is missing and of.default_factory is missing]
         fields = record({name: self.codec(hints.get(name, Any), variables) for name in names}, required)
-        return fields if issubclass(kind, dict) else of_fields(kind, fields, names, later, self._has_notes)
+        return fields if issubclass(kind, dict) else of_fields(kind, fields, names, later)

@@ -102,7 +102,7 @@ export class Sleeping extends Named {
 /** Makes the job a dead letter now. */
 export class Reject extends Named {}
 
-/** The data does not fit its task, step or wait. An enqueue stores nothing, and in a worker the job is dead at once. */
+/** The data does not fit its task, step or wait. An enqueue stores nothing. Stored data fails the attempt, and a new value the job. */
 export class InvalidData extends Reject {}
 
 /** The worker has no task with the job's name. That fails only the attempt, because a deploy may be half done. */

@@ -9,7 +9,7 @@ import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import type { ArrivesUnchanged, Json } from "./json.js";
 import { escaped, GROUP, line, refuseOthers, required, settings, word } from "./line.js";
-import { allReady, type JobOptions, Message } from "./message.js";
+import { allReady, type JobOptions, JsonText, Message } from "./message.js";
 import { aroundEnqueue, watchesEnqueues } from "./middleware.js";
 import type { TxOption } from "./outbox/drivers.js";
 import { insert, usesOutbox } from "./outbox/writing.js";
@@ -200,11 +200,11 @@ export class Queue<Data = unknown, Result = unknown> {
     const { cluster } = client;
     const held = tx === undefined && stepFor(cluster)?.hold([this.message(data, options)]);
     if (held) return new JobHandle(cluster, this.name, (await held)[0] as Stored);
-    // Programs override `message` and `Client.batch`, so the job goes through both.
+    // Programs override `message` and `Client.batch`, so the job goes through both. A task's data is encoded already.
     let message: Message;
     try {
       isEnqueueing = true;
-      message = this.message(data, options);
+      message = data instanceof JsonText ? this.draft(data, options) : this.message(data, options);
     } finally {
       isEnqueueing = false;
     }

@@ -21,21 +21,9 @@ export interface Schema<Input = unknown, Output = Input> {
 /** An error names so many issues, and leaves out the others. */
 const MAX_ISSUES = 10;
 
-/** The standard has no codes for an unknown key or choice. These are those of Zod, Valibot and ArkType. */
-const UNKNOWN =
-  /^(unrecognized_keys|invalid_(value|enum_value|literal|union\w*)|never|picklist|enum|literal|variant|union|unit|removed)$/;
-
-function keysOf({ path = [] }: Issue): PropertyKey[] {
-  return Array.from(path, (part) => (typeof part === "object" ? part.key : part));
-}
-
-function textOf(issue: Issue): string {
-  return `${["data", ...keysOf(issue).map(String)].join(".")}: ${issue.message}`;
-}
-
-function isUnknownOrMissing(issue: Issue, data: unknown): boolean {
-  const isMissing = keysOf(issue).reduce((part, key) => Object(part)[key], data) === undefined;
-  return isMissing || ["code", "type", "expected"].some((name) => UNKNOWN.test(String(Reflect.get(issue, name))));
+function textOf({ path = [], message }: Issue): string {
+  const keys = Array.from(path, (part) => String(typeof part === "object" ? part.key : part));
+  return `${["data", ...keys].join(".")}: ${message}`;
 }
 
 /** @internal */
@@ -56,7 +44,7 @@ export function validate<T>(
     if (!verdict.issues) return then(verdict.value);
     const issues = Array.from(verdict.issues, textOf).slice(0, MAX_ISSUES).join("; ");
     const error = new InvalidData(`the data, as JSON carries it, does not fit ${owner}: ${issues}`);
-    if (isStored && verdict.issues.some((issue) => isUnknownOrMissing(issue, data))) ofOtherVersion.add(error);
+    if (isStored) ofOtherVersion.add(error);
     throw error;
   };
   const verdict = schema["~standard"].validate(data);
