@@ -1,12 +1,16 @@
 //! Tests that sockets share their subscriptions at the nodes, and that none of them can tell.
 
-use std::ops::RangeInclusive;
+use std::{
+    io::{Read as _, Write as _},
+    ops::RangeInclusive,
+};
 
 use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
     home::{Home, real_node},
+    http::connect,
     monitoring::gateway_metric,
     socket::Socket,
     topics::{batch, call},
@@ -148,4 +152,33 @@ fn the_copies_of_a_large_record_for_stalled_readers_stay_within_the_budget() {
         (gateway_metric(&home, r#"slow_clients_total{cause="memory"}"#) > 0).then_some(())
     });
     expect(&mut open(&home, "t?from=1"), [1]);
+}
+
+#[test]
+fn a_node_that_is_cut_off_does_not_say_where_a_topic_ends() {
+    let mut home = Home::without_gateway(3);
+    home.start_real_nodes(&["--allow-faults"]);
+    // A table is read at the node that the gateway asks first.
+    let first = Socket::open(home.port, "/live/records/t?table=true")
+        .json_where(|frame| frame["event"] == "connected")["node"]
+        .take();
+    for other in ["n1", "n2", "n3"]
+        .map(Value::from)
+        .iter()
+        .filter(|id| **id != first)
+    {
+        for (node, to) in [(&first, other), (other, &first)] {
+            let cut = json!({"kind": "cut", "node": node, "to": to, "amount": 1});
+            call(&home, "POST /api/faults", &cut.to_string(), 200);
+        }
+    }
+    wait_for("a publish that the gateway does not see", TIMEOUT, || {
+        let (mut other, mut answer) = (connect(home.nodes[usize::from(first == "n1")].1), [0; 2]);
+        other.write_all(b"PUB t hi\n").unwrap();
+        (other.read_exact(&mut answer).is_ok() && answer == *b"OK").then_some(())
+    });
+    // On a busy machine, the majority may answer too late.
+    wait_for("a socket that starts behind the record", TIMEOUT, || {
+        (Socket::open(home.port, "/live/records/t").json()["next_offset"].as_u64() > Some(1)).then_some(())
+    });
 }
