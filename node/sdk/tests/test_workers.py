@@ -155,12 +155,17 @@ def test_busy_children_leave_other_queues_to_other_workers(queue: wiber.Queue, w
 
 
 def test_busy_children_use_up_no_starts_of_a_rate(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
-    (tmp_path / "app.py").write_text(APP + SECOND_QUEUE.replace("max_deliveries=1", 'rate="3/24h"'))
-    work("--processes=1")
-    run(queue, "1").result(PATIENCE)
+    (tmp_path / "app.py").write_text(APP + SECOND_QUEUE.replace("max_deliveries=1", 'rate="4/24h"'))
+    worker = work("--processes=2")
+    for job in [
+        run(queue, f"os.mkdir('{own}') or until(lambda: os.path.exists('{peer}'))") for own, peer in ("ab", "ba")
+    ]:
+        job.result(PATIENCE)
     run(other := wiber.Queue(queue.name + "b"), "1").result(PATIENCE)
-    run(queue, "time.sleep(1)")
-    assert [job.result(PATIENCE) for job in (run(other, "time.sleep(1)"), run(other, "2"))] == [None, 2]
+    run(queue, "say('busy') or time.sleep(600)")
+    worker.await_line("busy")
+    jobs = other.enqueue_many([{"code": "time.sleep(1)"}] * 3, name="run")
+    assert [job.result(PATIENCE) for job in jobs] == [None] * 3
 
 
 def test_queues_take_turns_and_get_all_children_back(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:

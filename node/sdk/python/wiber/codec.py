@@ -257,6 +257,8 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
 
 def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
     """Results, steps and signals have no headers, so their notes are a parameter of their content type."""
+    if AS_IS.get(type(value)) is codec.dump:
+        return encoded(value, what)
     sent, notes = dump_noted(what, codec, value, Notes(), _TYPE_ROOM)
     kind, body = encoded(sent, what)
     return kind + _PARAMETER + notes if notes else kind, body
