@@ -41,7 +41,7 @@ use crate::{
     rest::{self, Loaded, Refresh},
 };
 
-pub(crate) use self::{headline::queue_clause, tabs::is_bad};
+pub(crate) use self::tabs::is_bad;
 pub use self::{
     headline::{messages, trouble},
     life::past,

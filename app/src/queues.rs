@@ -4,16 +4,17 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    attention::backlog,
+    attention::{backlog, harms},
     words::{counted, encoded, grouped, per_second},
 };
 use wiber_protocol::{
     job::JobStatus,
+    jobs::QUEUE_GROUP,
     queue_list::{LISTED_QUEUES, QueueList, QueueRow},
 };
 
 use crate::{
-    group::{is_bad, queue_clause},
+    group::is_bad,
     markup::{Markup, markup},
     names::Slowest,
     pages,
@@ -50,17 +51,16 @@ const SHORT_LIST: usize = 8;
 fn state(queue: &QueueRow) -> Markup {
     let (of, counts) = (&queue.progress, queue.counts);
     if !of.harms.is_empty() {
-        let harms: Vec<_> = of.harms.iter().map(|harm| queue_clause(*harm, of)).collect();
         return markup!(
             "<b class=alarm>{}</b>{}",
-            harms.join("; "),
+            harms(QUEUE_GROUP, of),
             text_if(queue.paused, ", paused")
         );
     }
     let words = match counts.waiting + counts.running + counts.retrying {
         _ if queue.paused => return markup!("<b>paused</b>"),
         _ if queue.deferred_until_ms.is_some() => "deferred by a worker".to_owned(),
-        1.. if of.held_by.is_some() => backlog(of),
+        1.. if of.held_by.is_some() => backlog(QUEUE_GROUP, of),
         _ if of.done_per_s >= 0.05 => format!("working, {}", per_second(of.done_per_s)),
         0 if counts.sleeping > 0 => counted(counts.sleeping, "job sleeps", "jobs sleep"),
         0 => "idle".to_owned(),

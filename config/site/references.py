@@ -63,7 +63,7 @@ def help_of(title: str, command: list[str]) -> str:
     text = subprocess.check_output([*command, "--help"], text=True, env=VARIABLES, cwd=PYTHON)
     level = "###" if command[0].endswith("wiber") and len(command) > 2 else "##"
     section = f"\n{level} {title}\n\n```text\n{wrapped(text)}\n```\n"
-    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    listed = "".join(re.findall(r"^Commands.*:\n((?:.+\n)+)", text, re.MULTILINE))
     names = [name for name in re.findall(r"^  (\S+)", listed, re.MULTILINE) if name != "help"]
     return section + "".join(help_of(f"{title} {name}", [*command, name]) for name in names)
 

@@ -52,7 +52,7 @@ test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) =
   await dashboard.open();
   await dashboard.press('Start sample traffic');
   await dashboard.attention.getByRole('link', { name: 'parked key' }).click();
-  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/1[4-9]\smessages/, { timeout: 55_000 });
+  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/1[4-9]\sjobs/, { timeout: 55_000 });
   const lanes = (await page.getByRole('region', { name: 'Who gets the workers' }).boundingBox())!;
   const clip = { x: 0, y: 0, width: 1440, height: lanes.y + lanes.height + 16 };
   await page.screenshot({ path: `${FOLDER}/group-light.png`, fullPage: true, clip });

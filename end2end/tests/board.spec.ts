@@ -64,15 +64,15 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
     }
   };
   const workers = Promise.all([work(slow), work(poisoned, 7)]);
-  const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: job 7 has failed/];
+  const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: a job has failed/];
   try {
-    // A queue counts as failing after 30 s. After 60 s, `sms` joins the list because it is behind.
+    // A queue counts as failing after 30 s.
     await expect.poll(troubles, { timeout: 55_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
     const status = execFileSync(join(BINARIES, 'wiber'), ['status', '--config', cluster.config], { encoding: 'utf8' });
     expect(status.split('\n').filter((line) => line.startsWith('needs attention'))).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
 
     for (const [name, headline, gloss] of [
-      ['sms', /jobs wait \(the group’s rate\)/, /rate 1\/2 s holds the jobs back/],
+      ['sms', /jobs wait \(the queue’s rate\)/, /rate 1\/2 s holds the jobs back/],
       ['invoices', /a job has failed \d+ times: no tax id/, /cancel it/],
       ['reports', /a worker hangs/, /restart it/],
       ['thumbnails', /no worker for 5\sjobs/, /next worker/],

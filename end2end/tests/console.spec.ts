@@ -111,7 +111,7 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await expectGoodLooks(page, 'groups');
   await follow('shipping');
   await expect(dashboard.headline).toContainText(/1\sparked key: out of stock/);
-  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/megamart.store-8job 12\d+\smessages/);
+  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/megamart.store-8job 12\d+\sjobs/);
   await expect(page.getByRole('region', { name: 'Who gets the workers' })).toContainText(/bakery.*megamart/);
   await expectGoodLooks(page, 'parked');
 

@@ -11,7 +11,6 @@ mod batch;
 mod board;
 mod body;
 mod clients;
-mod compat;
 mod conversations;
 mod download;
 mod error_codes;
@@ -45,6 +44,7 @@ mod sample;
 mod schedules;
 mod search;
 mod serve;
+mod simple;
 mod site;
 mod steering;
 mod topic_params;
@@ -119,7 +119,7 @@ pub(crate) fn router(
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())
-        .merge(compat::routes())
+        .merge(simple::routes())
         .merge(inspect::routes())
         .merge(access::tickets::routes(access.keyring.clone()))
         .merge(ws::routes(gateway.clone(), sockets))

@@ -106,7 +106,7 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
         .for_look("GET /live/conversations", conversations::open)
         .summary("follow_conversations", "Follow a person's conversations")
         .frames::<conversations::Frame>()
-        .section(Section::Older)
+        .section(Section::Simple)
         .for_publish("GET /ws/{convo}", convo::open)
         .summary("follow_lines", "Follow new lines")
         .frames::<convo::Frame>()

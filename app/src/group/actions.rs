@@ -186,12 +186,12 @@ fn outcome(all: &Counted, told: String) -> String {
         Counted { count: 0, .. } if !left_out.is_empty() => left_out.trim_start().to_owned(),
         Counted {
             count: 0, more: true, ..
-        } => "The group takes no more jobs at once: redrive later.".to_owned(),
+        } => "Too many jobs are open: try again later.".to_owned(),
         _ => {
             told + &left_out
                 + &text_if(
                     all.more,
-                    " The group takes no more at once: redrive the rest later.",
+                    " Too many jobs are open: repeat this later for the rest.",
                 )
         }
     }

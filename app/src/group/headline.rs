@@ -34,26 +34,6 @@ pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
 }
 
-/// Names a harm of a queue, whose pages speak of neither offsets nor dead letters.
-pub(crate) fn queue_clause(harm: Harm, of: &Progress) -> String {
-    match harm {
-        Harm::Dead => counted(of.counts.dead, "dead job", "dead jobs"),
-        Harm::Hung if of.timeouts == 0 => {
-            format!("a worker may hang: a job has run for {}", roughly(of.longest_ms))
-        }
-        Harm::Poison => format!("a job has failed {} times", grouped(of.most_failures)),
-        _ => clause(harm, of),
-    }
-}
-
-fn clause_for(group: &GroupReport, harm: Harm, of: &Progress) -> String {
-    if group.summary.group == QUEUE_GROUP {
-        queue_clause(harm, of)
-    } else {
-        clause(harm, of)
-    }
-}
-
 /// Returns a clause about the group that is worst off, if any group needs attention.
 pub fn trouble(groups: Groups) -> Option<String> {
     groups.read(|topic| {
@@ -70,7 +50,7 @@ pub fn trouble(groups: Groups) -> Option<String> {
             } else {
                 isolated(&worst.group)
             },
-            clause(*progress.harms.first()?, &progress)
+            clause(&worst.group, *progress.harms.first()?, &progress)
         ))
     })
 }
@@ -101,7 +81,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
                 counted(retrying, "job waits", "jobs wait") + " for another attempt" + &because
             }
             (0, running, _) => counted(running, "job runs", "jobs run"),
-            _ => backlog(&of),
+            _ => backlog(&group.summary.group, &of),
         };
         return [String::new(), state];
     };
@@ -110,7 +90,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
     );
     [
-        clause_for(group, *worst, &of) + &text_if(has_error, because),
+        clause(&group.summary.group, *worst, &of) + &text_if(has_error, because),
         text_if(group.summary.paused, ", paused"),
     ]
 }
@@ -185,13 +165,17 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
 pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Causes) -> String {
     let (of, summary) = (progress(group), &group.summary);
     if summary.members.is_none() && group.nats.is_none() {
-        return "No leader answers, so nothing is delivered. The group’s position is safe in the log."
-            .to_owned();
+        return if summary.group == QUEUE_GROUP {
+            "No leader answers, so no job starts. The jobs are safe in the log."
+        } else {
+            "No leader answers, so nothing is delivered. The group’s position is safe in the log."
+        }
+        .to_owned();
     }
     let others = |harms: Vec<Harm>, lead| {
         let each = harms
             .into_iter()
-            .map(|harm| clause_for(group, harm, &summary.progress()));
+            .map(|harm| clause(&group.summary.group, harm, &summary.progress()));
         let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };

@@ -211,7 +211,7 @@ fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> Stri
         _ if count == 0 => format!("No job is {word}."),
         _ if filter.state > JobState::Dead && filter.find.is_empty() => {
             format!(
-                "The group remembers no more of the {} that are {word}.",
+                "The cluster remembers no more of the {} that are {word}.",
                 attention::jobs(count)
             )
         }

@@ -4,6 +4,7 @@ use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use wiber_api::{
+    attention::obstacle,
     role::UserRole,
     sort::sort_by_key,
     words::{counted, encoded, grouped, lasting, real, roughly},
@@ -100,13 +101,14 @@ impl Window {
     }
 }
 
-fn why(lane: &ListedLane, now_ms: i64) -> Markup {
+fn why(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
     let until = lane
         .until_ms
         .filter(|ms| ms - now_ms >= 1_000)
         .map(|ms| format!(", {} more", roughly((ms - now_ms).cast_unsigned())));
+    let cause = lane.why.map(|why| obstacle(group, why)).unwrap_or_default();
     let class = text_if(lane.why == Some(LaneWait::NoWorker), "alarm");
-    markup!(r#"<span class="{class}">{}{}</span>"#, lane.why.map_or("", LaneWait::text).replace('\'', "’"), until.unwrap_or_default(); class)
+    markup!(r#"<span class="{class}">{}{}</span>"#, cause.replace('\'', "’"), until.unwrap_or_default(); class)
 }
 
 /// Returns the lanes with the largest shares and backlogs, by name, so that the rows keep their places.
@@ -170,7 +172,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             markup!(r#"<span><b>{share:.0} %</b><i style="width:{share:.0}%"></i></span>"#; share),
             count(lane.running),
             count(lane.waiting + lane.retrying),
-            why(lane, now_ms),
+            why(&group.name.read(), lane, now_ms),
             may_operate
                 .then(|| action(if lane.settings.paused { "resume" } else { "pause" }, name))
                 .into_iter()

@@ -59,24 +59,33 @@ fn row(group: &ListedGroup, may_operate: bool) -> Row {
     };
     let names = [
         markup!(
-            "{}<em>{}</em>",
+            "{}<em>{}{}</em>",
             anchor(&pages::group(&line.topic, &line.group), &title),
-            text_if(line.paused, " paused")
+            text_if(line.paused, " paused"),
+            text_if(
+                progress.sleeping > 0,
+                format!(" {} sleeping", grouped(progress.sleeping))
+            )
         ),
         anchor(&pages::topic(&line.topic), &line.topic),
-        Markup::of(&harms(&progress)),
+        Markup::of(&harms(&line.group, &progress)),
     ];
-    let figures = [counts.waiting, counts.running, counts.retrying, counts.dead]
-        .map(count_or_none)
-        .into_iter()
-        .chain([
-            if progress.done_per_s < 0.05 {
-                NONE.to_owned()
-            } else {
-                per_second(progress.done_per_s)
-            },
-            line.members.map_or(NONE.to_owned(), grouped),
-        ]);
+    let figures = [
+        counts.waiting,
+        counts.running,
+        progress.awake().retrying,
+        counts.dead,
+    ]
+    .map(count_or_none)
+    .into_iter()
+    .chain([
+        if progress.done_per_s < 0.05 {
+            NONE.to_owned()
+        } else {
+            per_second(progress.done_per_s)
+        },
+        line.members.map_or(NONE.to_owned(), grouped),
+    ]);
     let dismissal = (may_operate && line.is_in_trouble()).then(|| action("dismiss", &name));
     let cells = names.into_iter().chain(figures.map(|text| Markup::of(&text)));
     (

@@ -2,6 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::{
+    attention::jobs,
     role::UserRole,
     words::{encoded, grouped},
 };
@@ -10,7 +11,6 @@ use wiber_protocol::{jobs::JobState, line::RecordDetails};
 use super::{
     Group,
     actions::{Actions, Chosen, Request, send, verbs},
-    headline::messages,
 };
 use crate::{
     markup::Markup,
@@ -88,6 +88,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
             |offset| group.job_href(offset),
             verbs(JobState::Dead, group.is_queue())[0],
         );
+        let has_ids = group.has_records();
         group.read(|_, group| {
             let rows = group.parked.iter().map(|parked| {
                 let later = format!(
@@ -100,9 +101,13 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
                     Markup::of(&parked.key),
                     anchor(
                         &job_href(parked.offset),
-                        &format!("job {}", grouped(parked.offset)),
+                        &if has_ids {
+                            "a dead job".to_owned()
+                        } else {
+                            format!("job {}", grouped(parked.offset))
+                        },
                     ),
-                    anchor(&later, &messages(parked.waiting)),
+                    anchor(&later, &jobs(parked.waiting)),
                     if may_operate {
                         action(verb, &parked.key)
                     } else {
@@ -119,7 +124,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
             actions.request(redrive(offset));
         }
     });
-    let hint = "The later messages of these keys wait until the dead letter is redriven or dropped.";
+    let hint = "The later jobs of these keys wait until the dead job runs again or is dropped.";
     let section = section(
         "",
         "Parked keys",

@@ -46,11 +46,11 @@ fn rules(config: &GroupConfig) -> String {
         backoff(config),
         text_if(
             config.order == Order::Key,
-            " Messages of one key go one after the other.",
+            " Jobs of one key run one after the other.",
         ),
         text_if(
             config.on_exhausted == OnExhausted::Hold,
-            " A dead letter parks its key.",
+            " A dead job parks its key.",
         ),
         config
             .keys
@@ -70,9 +70,9 @@ fn rules(config: &GroupConfig) -> String {
 pub(super) fn settings(group: Group) -> AnyView {
     let text = group.text(|_, group| {
         format!(
-            "A worker must answer within {}. A job is delivered at most {}.{}",
+            "A worker must answer within {}. A job gets at most {}.{}",
             setting_ms(group.summary.ack_timeout_ms),
-            counted(group.summary.max_deliveries.into(), "time", "times"),
+            counted(group.summary.max_deliveries.into(), "attempt", "attempts"),
             group.config.as_ref().map(rules).unwrap_or_default()
         )
     });

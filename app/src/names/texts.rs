@@ -54,15 +54,11 @@ pub(super) fn finding(of: &RunningTime, clock: Clock) -> String {
     });
     let factor = format!("{:.*}", usize::from(of.factor() < 3.0), of.factor());
     format!(
-        "takes {} since {cause} {}, {} times as long as before ({}).{}",
+        "takes {} since {cause} {}, {} times as long as before ({}).",
         mean(of.mean_ms),
         moment(clock, slowdown.since_ms),
         factor.trim_end_matches(".0"),
         mean(slowdown.before_ms),
-        text_if(
-            slowdown.version.is_none(),
-            " No worker reported a new version then."
-        ),
     )
 }
 
@@ -128,7 +124,7 @@ mod tests {
         );
         assert_eq!(
             words(840, None, 120),
-            "takes 2.1 s since about 16:05 yesterday, 2.5 times as long as before (840 ms). No worker reported a new version then."
+            "takes 2.1 s since about 16:05 yesterday, 2.5 times as long as before (840 ms)."
         );
     }
 }

@@ -51,7 +51,10 @@ pub(super) fn trouble(row: &TopicRow) -> (String, String) {
     match row.groups.first().filter(|_| !row.is_full) {
         Some(group) => (
             group.group.clone(),
-            format!(": {}. ", wiber_api::attention::harms(&group.progress())),
+            format!(
+                ": {}. ",
+                wiber_api::attention::harms(&group.group, &group.progress())
+            ),
         ),
         None => (String::new(), " is full and refuses messages. ".to_owned()),
     }

@@ -1,5 +1,6 @@
 //! The command line: the list of commands, and error messages for wrong arguments.
 
+mod help;
 mod words;
 
 use std::{ffi::OsString, process::ExitCode};
@@ -83,11 +84,11 @@ pub(crate) enum Command {
     Work(WorkOptions),
     /// Add, show, await, list, retry or cancel the jobs of a queue
     Jobs(JobsOptions),
-    /// List the queues with their jobs by state, or create or change one
+    /// List the queues, or show, configure, pause, resume, purge or delete one
     Queues(QueuesOptions),
-    /// List consumer groups; create, change, move or delete one; list, pause, run, cancel or redrive its jobs
+    /// List the consumer groups of topics, or configure, move, pause or delete one
     Groups(GroupsOptions),
-    /// List the schedules, which publish a message at regular times; declare, pause, run or delete one
+    /// List the schedules, which add a job or a message at regular times; declare, pause, run or delete one
     Schedules(SchedulesOptions),
     /// List the members of the cluster, or add, remove or replace one
     Members(MembersOptions),
@@ -128,7 +129,8 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
         return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
     }
     let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
-    let parsed = (command.try_get_matches_from(&words)).and_then(|matches| Args::from_arg_matches(&matches));
+    let parsed = (help::grouped(command).try_get_matches_from(&words))
+        .and_then(|matches| Args::from_arg_matches(&matches));
     let parsed = parsed.or_else(|error| as_listing(words, &error).ok_or(error));
     parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
@@ -142,16 +144,19 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
 /// Reads `wiber topics show` without a topic as the listing of the topic `show`, and likewise for the other actions.
 fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     if error.kind() != ErrorKind::MissingRequiredArgument
-        || !["topics", "groups"].map(OsString::from).contains(words.get(1)?)
+        || !["topics", "groups", "queues"]
+            .map(OsString::from)
+            .contains(words.get(1)?)
     {
         return None;
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // These two actions of `groups` have never been read as topics.
+    // These actions have never been read as names.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))
+            && !(command.get_name() == "queues" && word == "set")
     };
     let name = words.remove(words.iter().position(is_action)?);
     let hint = if name == "jobs" {
@@ -165,9 +170,12 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
         )
     };
     words.extend(["--".into(), name]);
-    Args::try_parse_from(words)
-        .ok()
-        .inspect(|_| crate::output::warn(&hint))
+    let mut args = Args::try_parse_from(words).ok()?;
+    match &mut args.command {
+        Command::Queues(options) => options.is_bare_action = true,
+        _ => crate::output::warn(&hint),
+    }
+    Some(args)
 }
 
 /// Returns the first paragraph of clap's error, which names the mistake. Leaves out the usage and the tips.
@@ -201,6 +209,15 @@ mod tests {
             let visible = command.get_subcommands().filter(|inner| !inner.is_hide_set());
             commands.extend(visible.cloned());
             check(command);
+        }
+    }
+
+    #[test]
+    fn the_help_lists_each_command_under_one_subject() {
+        let help = help::grouped(Args::command()).render_help().to_string();
+        for command in Args::command().get_subcommands() {
+            let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(rows, usize::from(!command.is_hide_set()), "{command}: {help}");
         }
     }
 

@@ -1,8 +1,8 @@
 //! `wiber groups`: lists the consumer groups, or acts on one.
 
 mod change;
-mod jobs;
-mod lanes;
+pub(crate) mod jobs;
+pub(crate) mod lanes;
 pub(crate) mod settings;
 
 use clap::Args;
@@ -24,8 +24,8 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber groups\n  wiber groups 'orders.>' --json\n  wiber groups seek orders billing 1\n  \
          wiber groups set orders billing --order key\n  wiber groups redrive orders billing --all\n  \
-         wiber groups jobs mails --state retrying\n  wiber groups run mails --all\n  wiber groups cancel mails --key ada\n  \
-         wiber groups lanes mails\n  wiber groups delete orders billing\n\n",
+         wiber groups delete orders billing\n\n\
+         These commands name records by their offsets. For a queue, use `wiber queues` and `wiber jobs`, which take ids.\n\n",
         exit_codes!("if the groups were listed or changed", "if not")
     )
 )]
@@ -95,6 +95,7 @@ pub(crate) fn run(options: &GroupsOptions) -> anyhow::Result<()> {
 
 async fn show(options: &GroupsOptions, client: &Client) -> anyhow::Result<()> {
     let groups = client.groups_detailed(options.pattern.as_deref()).await?;
+    GROUPS.warn_of_list(options.pattern.as_deref());
     GROUPS.print(&groups, options.json)
 }
 

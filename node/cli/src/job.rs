@@ -158,8 +158,8 @@ impl JobCommand {
             let (result_ends, _) = join(result_ends, timeout(OUTPUT_GRACE, read_error)).await;
             if result_ends.is_err() {
                 warn(&format!(
-                    "the command of offset {} has left a process with its stdout open; what that writes is not in the result",
-                    job.offset
+                    "the command of job {} has left a process with its stdout open; what that writes is not in the result",
+                    job.id
                 ));
             }
             status.transpose().map_err(unstartable)?

@@ -4,7 +4,7 @@ mod add;
 mod children;
 mod filter;
 mod list;
-mod queue;
+pub(crate) mod queue;
 mod show;
 mod signal;
 mod steer;

@@ -42,6 +42,16 @@ impl<T: Serialize> Listing<T> {
         print(&text).map(|_| ())
     }
 
+    /// Tells a person who types `wiber topics list` that `list` is no action.
+    pub(crate) fn warn_of_list(&self, pattern: Option<&str>) {
+        if let Some(word @ ("list" | "ls")) = pattern {
+            output::warn(&format!(
+                "`{word}` is read as the name of a topic; `wiber {}s` lists all",
+                self.noun
+            ));
+        }
+    }
+
     /// Like [`Self::print`], but a table has its last column only if an item `needs` it.
     pub(crate) fn print_with_rare_column(
         &self,

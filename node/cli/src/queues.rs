@@ -1,35 +1,33 @@
-//! `wiber queues`: lists the queues with their jobs by state, or declares one.
+//! `wiber queues`: lists the queues with their jobs by state, or acts on one.
+
+mod action;
+mod removal;
+mod texts;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use wiber_client::{Client, GroupChanges, Queue, QueueChanges, QueueHandle};
-use wiber_protocol::{
-    jobs::Difference,
-    line::JobsCommand,
-    pattern::Pattern,
-    settings::Retention,
-    settings::{GroupPolicy, TopicPolicy, Unit},
-};
+use wiber_protocol::{line::JobsCommand, pattern::Pattern};
 
+use self::action::QueueAction;
 use crate::{
     exit::{UsageError, one_line, usage},
     exit_codes,
     format::{escaped, zoned_time},
     grid::{Cell, Column},
-    groups::settings::described,
     listing::Listing,
     nodes::NodesOptions,
     output::{print, warn},
     settings::{GroupValues, span_or_zero},
-    topic, units,
+    topic,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(
     disable_help_subcommand = true,
     after_help = concat!(
-        "Examples:\n  wiber queues\n  wiber queues set mails --order key --keep-done 1d\n\n\
-         `wiber jobs` adds, lists, retries and cancels jobs, and `wiber work` runs them. `wiber groups` pauses a queue.\n\n",
+        "Examples:\n  wiber queues\n  wiber queues set mails --order key --keep-done 1d\n  wiber queues pause mails\n\n\
+         `wiber jobs` adds, lists, retries and cancels jobs, and `wiber work` runs them.\n\n",
         exit_codes!("if the queues were listed", "if not")
     )
 )]
@@ -39,6 +37,9 @@ pub(crate) struct QueuesOptions {
     /// List only the queues that match this name or pattern, such as `mails.*`
     #[arg(value_parser = topic::pattern)]
     pattern: Option<String>,
+    /// Whether `pattern` is the word of an action that lacks its queue, as in `wiber queues show`.
+    #[arg(skip)]
+    pub(crate) is_bare_action: bool,
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -48,7 +49,14 @@ pub(crate) struct QueuesOptions {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Create a queue, or change the given settings. A new queue has 10 deliveries, a backoff from 1s to 1h, and a jitter of 0.25
+    /// List the queues with their jobs by state. The word `list` can be left out
+    #[command(after_help = exit_codes!("if the queues were listed", "if not"))]
+    List {
+        /// List only the queues that match this name or pattern, such as `mails.*`
+        #[arg(value_parser = topic::pattern)]
+        pattern: Option<String>,
+    },
+    /// Create a queue, or change the given settings. A new queue has 10 attempts, a backoff from 1s to 1h, and a jitter of 0.25
     #[command(after_help = exit_codes!("if the queue exists", "if not"))]
     Set {
         /// The queue
@@ -60,6 +68,8 @@ enum Action {
         #[arg(long, value_name = "TIME", value_parser = span_or_zero)]
         keep_done: Option<u64>,
     },
+    #[command(flatten)]
+    Existing(QueueAction),
 }
 
 const QUEUES: Listing<Queue> = Listing {
@@ -116,13 +126,15 @@ pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
                 .map_err(|error| usage(topic::in_words(error)))?;
             Some((name, changes(name, GroupChanges::from(&settings.0), *keep_done)?))
         }
-        (None, _) => None,
+        (Some(Action::Existing(action)), None) => action.check().map(|()| None)?,
+        (None | Some(Action::List { .. }), _) => None,
     };
     options.nodes.run(async |nodes| {
         let client = topic::client(topic::leader_first(nodes.to_vec()).await);
-        match declaration {
-            Some((name, changes)) => set(&client.queue(name).settings(changes), options.json).await,
-            None => list(options, &client).await,
+        match (declaration, &options.action) {
+            (Some((name, changes)), _) => set(&client.queue(name).settings(changes), options.json).await,
+            (_, Some(Action::Existing(action))) => Box::pin(action.run(&client, options.json)).await,
+            _ => list(options, &client).await,
         }
     })
 }
@@ -157,57 +169,41 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     let text = if is_json {
         escaped(&serde_json::to_string(&queue)?) + "\n"
     } else {
-        let kept = match queue.retention {
-            Retention::Done => format!(", keep done {}", units::exact_span(queue.keep_done_ms)),
-            _ => String::new(),
-        };
         let verb = if queue.created { "created" } else { "set" };
         format!(
-            "{verb} {}: {}{kept}\n{}",
+            "{verb} {}: {}\n{}",
             one_line(&queue.name),
-            described(&queue.settings),
-            differences(&queue)
+            texts::settings(&queue),
+            texts::differences(&queue)
         )
     };
     print(&text).map(drop)
 }
 
-/// Returns a line for each setting that is not as the code of a program has declared it.
-fn differences(queue: &Queue) -> String {
-    let line = |Difference {
-                    setting, code, now, ..
-                }: &Difference| {
-        let field = GroupPolicy::FIELDS
-            .iter()
-            .chain(TopicPolicy::FIELDS)
-            .find(|field| field.name == setting)?;
-        let with_unit = |unit, number: u64| {
-            if unit == Unit::Ms {
-                units::exact_span(number)
-            } else {
-                number.to_string()
+/// Returns the pattern to list. An action without an argument means the queue of that name, if there is one.
+fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Result<Option<&'a str>, UsageError> {
+    let exists = |name: &str| queues.iter().any(|queue| queue.name == name);
+    match (&options.action, options.pattern.as_deref()) {
+        (Some(Action::List { pattern: None }), _) if exists("list") => {
+            warn("listing the queue `list`; `wiber queues` lists all");
+            Ok(Some("list"))
+        }
+        (Some(Action::List { pattern }), _) => Ok(pattern.as_deref()),
+        (_, Some(word)) if options.is_bare_action => {
+            let hint = format!("`wiber queues {word}` needs the name of a queue (see --help)");
+            if !exists(word) {
+                return Err(usage(hint));
             }
-        };
-        let shown = |text: &str| {
-            Some(field.kind.show(
-                &field.kind.parse(text, |_, digits| digits.parse().ok())?,
-                with_unit,
-            ))
-        };
-        Some(format!(
-            "{}: {} is {}, and {} in the code\n",
-            one_line(&queue.name),
-            field.option,
-            shown(now)?,
-            shown(code)?
-        ))
-    };
-    queue.differs.iter().filter_map(line).collect()
+            warn(&format!("listing the queue `{word}`; as an action, {hint}"));
+            Ok(Some(word))
+        }
+        (_, pattern) => Ok(pattern),
+    }
 }
 
 async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     let mut queues = client.queues().await?;
-    if let Some(pattern) = &options.pattern {
+    if let Some(pattern) = listed_pattern(options, &queues)? {
         let pattern = Pattern::new(pattern)?;
         queues.retain(|queue| pattern.matches(&queue.name));
     }
@@ -226,14 +222,7 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     }
     .print(&queues, options.json)?;
     for queue in queues.iter().filter(|_| !options.json) {
-        print(&differences(queue))?;
-        if let Some(kept) = queue.kept_ms.map(units::whole_span) {
-            print(&format!(
-                "{}: ended jobs stay for only {}, because of limits.max_ended_jobs, another limit or a full disk\n",
-                one_line(&queue.name),
-                kept.trim_end()
-            ))?;
-        }
+        print(&texts::notes(queue))?;
     }
     Ok(())
 }

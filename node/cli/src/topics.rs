@@ -78,6 +78,7 @@ pub(crate) fn run(options: &TopicsOptions) -> anyhow::Result<()> {
 
 async fn list(options: &TopicsOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let client = topic::client(topic::leader_first(nodes).await);
+    TOPICS.warn_of_list(options.pattern.as_deref());
     let mut pages = client.topic_pages(options.pattern.as_deref());
     TOPICS
         .print_pages(async || Ok(pages.next().await?), options.json)

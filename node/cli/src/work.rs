@@ -1,9 +1,15 @@
 //! `wiber work`: runs a command for each job of a queue, or as a worker of any consumer group.
 
-use std::{ffi::OsString, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use wiber_client::{
     Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart, Worker,
@@ -37,7 +43,7 @@ A cancelled job is killed.
 
 To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s group` also holds back the other jobs.
 
-Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
+Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the queue or group was deleted or cannot be joined, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
     /// The queue, which is created if it is missing. With --group, any topic
@@ -79,6 +85,30 @@ enum Source<'a> {
     Queue(QueueChanges),
 }
 
+/// The ids of the running jobs by offset, because the event of a cancellation has only the offset.
+#[derive(Clone, Default)]
+struct RunningIds(Arc<Mutex<BTreeMap<u64, String>>>);
+
+impl RunningIds {
+    /// Twice the largest `--parallel`. Beyond it, the oldest id is forgotten.
+    const MAX: usize = 2_048;
+
+    fn insert(&self, offset: u64, id: &str) {
+        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ids.len() == Self::MAX {
+            ids.pop_first();
+        }
+        ids.insert(offset, id.to_owned());
+    }
+
+    fn remove(&self, offset: u64) -> Option<String> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&offset)
+    }
+}
+
 pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
     ensure!(
         !topic::is_pattern(&options.topic),
@@ -104,15 +134,19 @@ pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
 async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let mut end = End::new().context("cannot wait for signals")?;
     let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
-    let connection = std::sync::Mutex::new(ConnectionReport::default());
+    let connection = Mutex::new(ConnectionReport::default());
+    let running = RunningIds::default();
+    let (cancelled, is_queue) = (running.clone(), options.group.is_none());
     let report = move |event| {
-        let mut connection = connection
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
             WorkerEvent::Joined(node) => connection.connected(&format!("connected to {node}")),
             WorkerEvent::Disconnected(reason) => connection.disconnected(&reason),
             WorkerEvent::Problem(text) => warn(&shortened(&text)),
+            WorkerEvent::Cancelled(offset) if is_queue => match cancelled.remove(offset) {
+                Some(id) => warn(&format!("job {id} was cancelled")),
+                None => warn("a job was cancelled just before or after its command ran"),
+            },
             WorkerEvent::Cancelled(offset) => warn(&format!("offset {offset} was cancelled")),
             _ => {}
         }
@@ -124,7 +158,12 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         options.output.is_some(),
         options.max_run,
     ));
-    let handler = |job| run_job(command.clone(), job, options.output.clone(), stop.clone());
+    let handler = |job: RecordDetails| {
+        let (running, offset) = (running.clone(), job.offset);
+        running.insert(offset, &job.id);
+        run_job(command.clone(), job, options.output.clone(), stop.clone())
+            .inspect(move |_| drop(running.remove(offset)))
+    };
     let stopped = async { drop(stop.subscribe().wait_for(Option::is_some).await) };
     let worker = match source {
         Source::Group(name, setup) => client.group(&options.topic, name).worker().setup(setup),
@@ -145,7 +184,7 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         stop.send_modify(|stop| _ = stop.get_or_insert(Ok(())));
         ended = end.unless(&mut working).await;
     }
-    let progress = "the running jobs were killed, and will be delivered again";
+    let progress = "the running jobs were killed, and will run again";
     ended.ok_or_else(|| Interrupted(progress.to_owned()))??;
     let fault = stop.borrow().clone().unwrap_or(Ok(()));
     fault.map_err(|text| anyhow!(text))

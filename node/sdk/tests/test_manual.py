@@ -54,7 +54,7 @@ def run(command: str, expected: list[str]) -> None:
 
     try:
         # These two depend on a program that has just begun in the background.
-        assert wait_for(command, attempt) if command.startswith(("curl", "wiber groups jobs")) else attempt()
+        assert wait_for(command, attempt) if command.startswith(("curl", "wiber jobs show")) else attempt()
     finally:
         print(out.read_text())
     if "venv" in command:

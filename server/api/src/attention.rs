@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
     group_report::GroupList,
+    jobs::QUEUE_GROUP,
+    lanes::LaneWait,
     overview::Overview,
     progress::{Harm, Progress},
     queue_list::QueueTotals,
@@ -82,7 +84,11 @@ impl Attention {
             )
         });
         let of_groups = harmed.iter().map(|of| AttentionItem {
-            text: format!("{}: {}", group_name(&of.topic, &of.group), harms(&of.progress())),
+            text: format!(
+                "{}: {}",
+                group_name(&of.topic, &of.group),
+                harms(&of.group, &of.progress())
+            ),
             path: format!("/topics/{}/groups/{}", encoded(&of.topic), encoded(&of.group)),
             harms: of
                 .progress()
@@ -131,18 +137,23 @@ pub fn jobs(count: u64) -> String {
 }
 
 /// Names all harms of a group. Empty if it has none.
-pub fn harms(progress: &Progress) -> String {
+pub fn harms(group: &str, progress: &Progress) -> String {
     let clauses: Vec<_> = progress
         .harms
         .iter()
-        .map(|harm| clause(*harm, progress))
+        .map(|harm| clause(group, *harm, progress))
         .collect();
     clauses.join("; ")
 }
 
-/// Names a harm without any content of a job, so that every role may read it.
-pub fn clause(harm: Harm, of: &Progress) -> String {
-    let counts = of.awake();
+/// Names a harm without any content of a job, so that every role may read it. The harms of a queue mention
+/// neither offsets nor dead letters.
+pub fn clause(group: &str, harm: Harm, of: &Progress) -> String {
+    let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
+    let job = |offset: Option<u64>| match offset {
+        Some(offset) if !is_queue => format!("job {}", grouped(offset)),
+        _ => "a job".to_owned(),
+    };
     match harm {
         Harm::Lost => counted(counts.lost, "lost job", "lost jobs"),
         Harm::Failing => format!("every job has failed for {}", roughly(of.failing_ms)),
@@ -151,22 +162,20 @@ pub fn clause(harm: Harm, of: &Progress) -> String {
             roughly(of.stalled_ms),
             counted(of.timeouts, "attempt", "attempts")
         ),
-        Harm::Hung => {
-            let (offset, ms) = (of.longest_job.unwrap_or(0), of.longest_ms);
-            format!(
-                "a worker may hang: job {} has run for {}",
-                grouped(offset),
-                roughly(ms)
-            )
-        }
+        Harm::Hung => format!(
+            "a worker may hang: {} has run for {}",
+            job(of.longest_job),
+            roughly(of.longest_ms)
+        ),
         Harm::NoWorker if of.lacks_worker_for_steps => "no worker that knows steps".to_owned(),
         Harm::NoWorker => format!("no worker for {}", jobs(counts.waiting + counts.retrying)),
         Harm::Parked => counted(of.parked_keys, "parked key", "parked keys"),
         Harm::Unreliable => format!("{:.0}\u{a0}% of the attempts fail", 100.0 * of.failed_share),
-        Harm::Poison => {
-            let (offset, failures) = (of.most_failed_job.unwrap_or(0), of.most_failures);
-            format!("job {} has failed {} times", grouped(offset), grouped(failures))
-        }
+        Harm::Poison => format!(
+            "{} has failed {} times",
+            job(of.most_failed_job),
+            grouped(of.most_failures)
+        ),
         Harm::Stalled => format!(
             "no job done for {}, with {} waiting",
             roughly(of.stalled_ms),
@@ -174,19 +183,30 @@ pub fn clause(harm: Harm, of: &Progress) -> String {
         ),
         Harm::Behind => format!(
             "{}, the oldest for {}",
-            backlog(of),
+            backlog(group, of),
             roughly(of.oldest_ms.unwrap_or(0))
         ),
+        Harm::Dead if is_queue => counted(counts.dead, "dead job", "dead jobs"),
         Harm::Dead => counted(counts.dead, "dead letter", "dead letters"),
         _ => harm.word().to_owned(),
     }
 }
 
+/// Says why the jobs of a lane do not start.
+pub fn obstacle(group: &str, why: LaneWait) -> String {
+    match why {
+        _ if group != QUEUE_GROUP => why.text().to_owned(),
+        // A lane counts its sleeping and retrying jobs together.
+        LaneWait::Backoff => "the end of a sleep or a backoff".to_owned(),
+        _ => why.text().replace("group", "queue"),
+    }
+}
+
 /// Says how many jobs wait, and for which limit.
-pub fn backlog(of: &Progress) -> String {
+pub fn backlog(group: &str, of: &Progress) -> String {
     let limit = of
         .held_by
-        .map(|why| format!(" ({})", why.text().replace('\'', "’")));
+        .map(|why| format!(" ({})", obstacle(group, why).replace('\'', "’")));
     counted(of.awake().waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
 }
 
@@ -208,6 +228,21 @@ mod tests {
             (line.topic, line.group, line.dead_letters) = (topic.into(), name.into(), 2);
             let text = &Attention::of(&Overview::default(), &groups).items[0].text;
             assert!(text.starts_with(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_harms_of_a_queue_name_no_offset_letter_or_group() {
+        let progress = Progress {
+            harms: Harm::ALL.map(|(_, harm)| harm).into(),
+            longest_job: Some(77),
+            most_failed_job: Some(77),
+            held_by: Some(LaneWait::Rate),
+            ..Progress::default()
+        };
+        for word in ["77", "letter", "group"] {
+            assert!(harms("audit", &progress).contains(word), "{word}");
+            assert!(!harms(QUEUE_GROUP, &progress).contains(word), "{word}");
         }
     }
 

@@ -24,6 +24,8 @@ const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
 /// The first worker of a version may join this long before the rise.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
+/// No job may end for this long during a deploy, which makes the rise seem earlier than the new version.
+const DEPLOY_GAP_MS: i64 = 120_000;
 /// A shorter level on the way up belongs to the rise, as in a rolling deploy.
 const MAX_RAMP_MS: i64 = 900_000;
 /// A level with this many attempts that has lasted this long is usual, whatever came before it.
@@ -223,7 +225,7 @@ impl Rise {
                 - part_ms(fast, slow_share(fast) + doubt(fast))
                 - (DEPLOY_LEAD_MS + slow_ms) as i64,
             likely_ms: slow.end_ms - part_ms(slow, slow_share(slow)) - part_ms(fast, slow_share(fast)),
-            latest_ms: slow.end_ms - part_ms(slow, slow_share(slow) - doubt(slow)),
+            latest_ms: slow.end_ms - (part_ms(slow, slow_share(slow) - doubt(slow)) - DEPLOY_GAP_MS).max(0),
         }
     }
 

@@ -1,5 +1,5 @@
 //! Adds `code` to every JSON error under `/api/`. This is a middleware, because errors come from handlers, from server
-//! functions and from other middlewares, and because the older routes share handlers but must keep their form.
+//! functions and from other middlewares, and because the simple routes share handlers but must keep their form.
 
 use axum::{
     body::{Body, to_bytes},

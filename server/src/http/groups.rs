@@ -25,6 +25,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[504, 507])
         .for_operate("PATCH /api/groups/{topic}/{group}", patch)
         .summary("set_group", "Create or change a group")
+        .listed_under(Section::Other)
         .details("Like `PUT`. With nothing but `paused`, it creates no group.")
         .errors(&[504, 507])
         .for_operate("DELETE /api/groups/{topic}/{group}", delete)

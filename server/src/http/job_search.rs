@@ -32,7 +32,7 @@ const OLDER_FORMAT: &str = "A search in all queues needs log format 5. Search in
                             `wiber switch-format`.";
 
 pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_look("GET /api/jobs", search)
         .summary("find_jobs", "Search the jobs of all queues")
         .details(

@@ -88,6 +88,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .section(Section::Groups)
         .for_look("GET /api/overview/groups", groups::list)
         .summary("rank_groups", "Rank and search groups")
+        .section(Section::Queues)
         .for_look("GET /api/overview/queues", queues::list)
         .summary("rank_queues", "Rank and search queues")
         .details("The counts are those of one node, so the route also works without a majority.")
@@ -103,10 +104,12 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .for_look("GET /api/overview/schedules", queues::schedules)
         .summary("list_schedule_runs", "List schedules with their last runs")
         .details("Up to 100, each under its own name. The role `look` gets no messages, keys, headers and ids.")
+        .section(Section::Groups)
         .for_publish("GET /api/topics/{topic}/life", groups::life)
         .summary("get_life", "Tell what the groups did with a message")
         .for_publish("POST /api/topics/{topic}/republish", dead_letters::republish)
         .summary("republish_dead_letter", "Publish a dead letter again")
+        .listed_under(Section::Other)
         .details(
             "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
                      own headers, or with `text` as its body. Repeating the request within ten minutes stores nothing.",

@@ -25,7 +25,7 @@ use crate::{
 const MAX_WAIT_MS: u64 = 300_000;
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    let mut routes = Routes::new(Section::Groups)
+    let mut routes = Routes::new(Section::Queues)
         .for_publish("GET /api/queues/{queue}/jobs/{id}", show)
         .summary("get_job", "Get a job, or wait for its end")
         .details("The id names its newest job. When `wait_ms` is over, the answer has the job as it is then.")

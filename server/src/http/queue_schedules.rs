@@ -24,7 +24,7 @@ use crate::{
 const MAX_TOKEN: u64 = (1 << 53) - 1;
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_publish("GET /api/queues/{queue}/schedules", list)
         .summary("list_queue_schedules", "List a queue's schedules")
         .errors(&[404])

@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_publish("PUT /api/queues/{name}", declare)
         .summary("declare_queue", "Create or change a queue")
         .details(

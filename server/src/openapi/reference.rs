@@ -44,7 +44,11 @@ pub(super) fn content(routes: &[Route], document: &Value) -> String {
     });
     let sections = each(Section::ALL, |section| {
         let articles = each(of(section), |route| operation(route, document));
-        format!("<section><h2>{}</h2>{articles}</section>", section.title())
+        format!(
+            "<section><h2>{}</h2><p>{}</p>{articles}</section>",
+            section.title(),
+            prose(section.purpose())
+        )
     });
     let errors = each(
         ErrorKind::ALL,

@@ -14,44 +14,76 @@ use super::{Describe, Operation};
 /// A section of the reference. OpenAPI calls it a tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
+    Simple,
     Messages,
     Topics,
+    Queues,
     Groups,
     Sockets,
     Cluster,
     Functions,
     Gateway,
     Login,
-    Older,
+    Other,
     Dashboard,
 }
 
 impl Section {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 12] = [
+        Self::Simple,
         Self::Messages,
         Self::Topics,
+        Self::Queues,
         Self::Groups,
         Self::Sockets,
         Self::Cluster,
         Self::Functions,
         Self::Gateway,
         Self::Login,
-        Self::Older,
+        Self::Other,
         Self::Dashboard,
     ];
 
     pub(super) fn title(self) -> &'static str {
         match self {
+            Self::Simple => "Simple forms",
             Self::Messages => "Messages",
             Self::Topics => "Topics",
+            Self::Queues => "Queues",
             Self::Groups => "Consumer groups",
             Self::Sockets => "WebSockets",
             Self::Cluster => "Cluster",
             Self::Functions => "Server functions",
             Self::Gateway => "Gateway",
             Self::Login => "Login",
-            Self::Older => "Older forms",
+            Self::Other => "Other ways",
             Self::Dashboard => "Dashboard",
+        }
+    }
+
+    /// Says when to use the section's routes.
+    pub(super) fn purpose(self) -> &'static str {
+        match self {
+            Self::Simple => {
+                "The simple way to start a cluster, send and follow lines of text, and kill a node."
+            }
+            Self::Messages => "Publish, read and follow messages with keys, headers or binary bodies.",
+            Self::Topics => "List, configure and delete topics.",
+            Self::Queues => {
+                "Add, find, retry and cancel jobs by their ids. Workers, pauses and lanes use the routes of the queue's consumer group, `workers`."
+            }
+            Self::Groups => "Share the records of a topic, or the jobs of a queue, among workers.",
+            Self::Sockets => "Follow messages and the cluster as they change.",
+            Self::Cluster => "Inspect and control the nodes.",
+            Self::Functions => {
+                "The same operations, for callers that send all arguments in the body of a `POST`."
+            }
+            Self::Gateway => "Monitor the gateway itself.",
+            Self::Login => "Log a browser in and out.",
+            Self::Other => {
+                "These routes overlap with those above, and stay supported. You need the ones about jobs only for a consumer group that is not a queue."
+            }
+            Self::Dashboard => "The dashboard's own pages and requests.",
         }
     }
 }
@@ -150,10 +182,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
             .expect("a description follows its route")
     }
 
-    /// Names the route. A route about messages, topics, groups or the cluster gets a server function of the same name.
+    /// Names the route. A route about messages, topics, queues, groups or the cluster gets a server function of the same name.
     pub(crate) fn summary(mut self, id: &str, summary: &'static str) -> Self {
-        use Section::{Cluster, Groups, Messages, Topics};
-        let has_function = matches!(self.section, Messages | Topics | Groups | Cluster);
+        use Section::{Cluster, Groups, Messages, Queues, Topics};
+        let has_function = matches!(self.section, Messages | Topics | Queues | Groups | Cluster);
         (self.last().id, self.last().summary) = (id.to_owned(), summary);
         self.function(has_function.then_some(id))
     }
@@ -161,6 +193,12 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     /// Gives the route's server function another name, or removes it.
     pub(crate) fn function(mut self, name: Option<&str>) -> Self {
         self.last().function = name.map(str::to_owned);
+        self
+    }
+
+    /// Moves only this route into another section. Its server function stays.
+    pub(crate) fn listed_under(mut self, section: Section) -> Self {
+        self.last().section = section;
         self
     }
 

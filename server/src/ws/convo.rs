@@ -1,4 +1,4 @@
-//! The WebSocket `/ws/{convo}`: sends each new message of a conversation. Existing pages use this older route, so the
+//! The WebSocket `/ws/{convo}`: sends each new message of a conversation. Existing pages use this simple route, so the
 //! format of its frames must not change.
 //!
 //! If a node fails, the gateway continues at another node, and the browser notices nothing. If no node answers for

@@ -159,6 +159,10 @@ pub(crate) struct Pace {
     oldest: Option<(u64, u64, bool)>,
     waited_ms: Option<u64>,
     ran_ms: Option<u64>,
+    /// When a rate limit last held jobs back. A single round can miss the limit, which opens for each next job.
+    rate_limited_at: Option<Instant>,
+    /// The number of waiting jobs `LONG_MS` after `waiting_since`.
+    initial_backlog: u64,
 }
 
 fn since(before: &Attempts, now: &Attempts) -> Attempts {
@@ -202,6 +206,8 @@ impl Pace {
             oldest: None,
             waited_ms: None,
             ran_ms: None,
+            rate_limited_at: None,
+            initial_backlog: 0,
         }
     }
 
@@ -286,6 +292,12 @@ impl Pace {
             ),
         ] {
             *since = if ends { now } else { *since };
+        }
+        if matches!(facts.held_by, Some(LaneWait::Rate | LaneWait::LaneRate)) {
+            self.rate_limited_at = Some(now);
+        }
+        if ms(self.waiting_since, now) <= LONG_MS {
+            self.initial_backlog = facts.counts.waiting;
         }
         self.last_failure = (new.failed > 0).then_some(now).or(self.last_failure);
         self.good_in_a_row = if new.failed > 0 {
@@ -398,7 +410,10 @@ impl Pace {
             .oldest
             .and_then(|(_, age_ms, is_read)| is_read.then_some(age_ms));
         let is_deferred = matches!(facts.held_by, Some(LaneWait::Deferred | LaneWait::LaneDeferred));
-        let is_behind = !(is_explained || stands || is_deferred)
+        // A rate limit is meant to make jobs wait. It does harm only if the backlog grows.
+        let is_paced = self.rate_limited_at.is_some_and(|at| ms(at, now) < PATIENCE_MS)
+            && counts.waiting <= self.initial_backlog + self.initial_backlog.div_ceil(10);
+        let is_behind = !(is_explained || stands || is_deferred || is_paced)
             && ms(self.waiting_since, now).min(read_age_ms.unwrap_or(u64::MAX)) >= long_ms
             && progress.left_ms.is_none_or(|left_ms| left_ms >= LONG_MS);
         let is_poisoned = !(fails || times_out || is_unreliable) && progress.most_failures >= MANY_FAILURES;

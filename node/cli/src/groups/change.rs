@@ -79,8 +79,14 @@ pub(super) struct DeadLetters {
     /// The offsets of the dead letters in their topic, `dead.<topic>.<group>`
     #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
     letters: Vec<u64>,
-    /// The older name of --letters. These are not the offsets of the jobs
-    #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+    /// The same as --letters. These are not the offsets of the jobs
+    #[arg(
+        long,
+        help_heading = "Other ways",
+        value_name = "N,...",
+        value_delimiter = ',',
+        group = "chosen"
+    )]
     offsets: Vec<u64>,
     /// All dead letters of the group that are neither redriven nor dropped
     #[arg(long, group = "chosen")]

@@ -30,7 +30,7 @@ const SHOWN_ERROR_CHARS: usize = 80;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum JobsAction {
-    /// Count and list the jobs of a group or a queue
+    /// Count and list the jobs of a group
     #[command(after_help = exit_codes!("if the jobs were listed", "if not"))]
     Jobs {
         #[command(flatten)]
@@ -54,7 +54,7 @@ pub(super) enum JobsAction {
         #[arg(short = 'n', long, value_name = "N", default_value_t = LISTED_JOBS, value_parser = clap::value_parser!(u64).range(..=MAX_LISTED_JOBS))]
         limit: u64,
     },
-    /// Stop the deliveries of a group or a queue. Running jobs end as usual
+    /// Stop the deliveries of a group. Running jobs end as usual
     #[command(after_help = exit_codes!("if the group is paused", "if not"))]
     Pause(Consumer),
     /// End a pause
@@ -107,27 +107,61 @@ pub(super) enum JobsAction {
     Dismiss {
         #[command(flatten)]
         of: Consumer,
-        /// The harms, as `wiber status` names them. `none` shows all again
-        #[arg(long, required = true, value_delimiter = ',', value_parser = PossibleValuesParser::new(Harm::ALL.map(|(word, _)| word).into_iter().chain(["none"])))]
-        harms: Vec<String>,
+        #[command(flatten)]
+        harms: Harms,
     },
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Harms {
+    /// The harms, as `wiber status` names them. `none` shows all again
+    #[arg(long, required = true, value_delimiter = ',', value_parser = PossibleValuesParser::new(Harm::ALL.map(|(word, _)| word).into_iter().chain(["none"])))]
+    harms: Vec<String>,
+}
+
+impl Harms {
+    pub(crate) fn named(&self) -> Vec<Harm> {
+        self.harms.iter().filter_map(|word| Harm::named(word)).collect()
+    }
 }
 
 // A group or a NATS consumer. clap would print a doc comment as the help of the command.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Consumer {
+pub(crate) struct Consumer {
     /// The queue, the group's topic, or the stream of a NATS consumer
     #[arg(value_parser = topic::topic_name)]
     topic: String,
     /// The group, or else the NATS consumer of this name. A queue's group is the default
     #[arg(default_value = QUEUE_GROUP)]
-    group: String,
+    pub(super) group: String,
     /// The name means a NATS consumer, even if a group has the same name
     #[arg(long)]
     nats: bool,
 }
 
 impl Consumer {
+    pub(crate) fn of_queue(name: &str) -> Self {
+        Self {
+            topic: name.to_owned(),
+            group: QUEUE_GROUP.to_owned(),
+            nats: false,
+        }
+    }
+
+    /// Returns the number of sleeping jobs, which the reports of a group count as retrying.
+    pub(super) async fn sleeping(&self, client: &Client) -> u64 {
+        if self.nats || self.group != QUEUE_GROUP {
+            return 0;
+        }
+        match client.find_queue(&self.topic).await {
+            Err(error) => {
+                output::warn(&format!("sleeping jobs may be counted as retrying: {error}"));
+                0
+            }
+            Ok(found) => found.map_or(0, |queue| queue.sleeping),
+        }
+    }
+
     pub(super) fn handle(&self, client: &Client) -> Group {
         if self.nats && nats_consumer(&self.group).is_none() {
             client.group(&self.topic, &nats_group(&self.group))
@@ -158,7 +192,7 @@ impl JobsAction {
         | Self::Dismiss { of, .. }
         | Self::Run { of, .. }
         | Self::Cancel { of, .. }) = self;
-        let sent = self.send(of, &of.handle(client)).await;
+        let sent = self.send(of, client).await;
         let (text, document) = sent.map_err(|error| of.explain(error))?;
         if matches!(self, Self::Cancel { key: Some(_), .. }) {
             topic::warn_of_delayed(client, &of.topic).await;
@@ -172,7 +206,8 @@ impl JobsAction {
     }
 
     /// Returns the result as text and as JSON.
-    async fn send(&self, of: &Consumer, handle: &Group) -> Result<(String, Value), WorkError> {
+    async fn send(&self, of: &Consumer, client: &Client) -> Result<(String, Value), WorkError> {
+        let handle = of.handle(client);
         let Consumer { topic, group, .. } = of;
         let changed = |action: &str| {
             let document = json!({"topic": topic, "group": group, "action": action});
@@ -193,12 +228,16 @@ impl JobsAction {
                 (query.state, query.after, query.offset, query.limit) = (state, after, offset, Some(limit));
                 (query.lane, query.find) = (lane, find);
                 let list = handle.jobs(query).await?;
-                (report(&list), json!(list))
+                let sleeping = match list.counts.retrying {
+                    0 => 0,
+                    most => of.sleeping(client).await.min(most),
+                };
+                (report(&list, sleeping), json!(list))
             }
             Self::Pause(_) => handle.pause().await.map(|()| changed("paused"))?,
             Self::Resume(_) => handle.resume().await.map(|()| changed("resumed"))?,
             Self::Dismiss { harms, .. } => {
-                let harms: Vec<_> = harms.iter().filter_map(|word| Harm::named(word)).collect();
+                let harms = harms.named();
                 handle.dismiss(&harms).await?;
                 counted("dismissed", harms.len() as u64)
             }
@@ -231,7 +270,11 @@ const JOBS: Listing<ListedJob> = Listing {
 fn row(job: &ListedJob) -> Vec<Cell> {
     vec![
         Cell::new(job.offset.to_string()),
-        Cell::new(job.state.word()),
+        Cell::new(if job.sleeping {
+            "sleeping"
+        } else {
+            job.state.word()
+        }),
         Cell::known(job.id.as_deref(), one_line),
         Cell::known(job.key.as_deref(), one_line),
         Cell::new(job.attempt.to_string()),
@@ -251,10 +294,13 @@ fn error_end(error: &str) -> String {
 }
 
 /// Returns the counts, what holds the group back, and the table.
-fn report(list: &JobList) -> String {
-    let counts = list.counts.by_state();
+fn report(list: &JobList, sleeping: u64) -> String {
+    let mut counts = list.counts;
+    counts.retrying -= sleeping;
     let counts: Vec<_> = counts
+        .by_state()
         .map(|(state, count)| format!("{count} {}", state.word()))
+        .chain((sleeping > 0).then(|| format!("{sleeping} sleeping")))
         .collect();
     let mut lines = vec![counts.join(", ")];
     if list.paused {

@@ -1,7 +1,8 @@
-//! `wiber groups lanes` and `wiber groups lane`.
+//! The actions `lanes` and `lane` of `wiber groups` and `wiber queues`.
 
-use clap::Subcommand;
-use wiber_client::{Client, LanePolicy, ListedLane};
+use clap::{Args, Subcommand};
+use wiber_api::attention::obstacle;
+use wiber_client::{Client, LanePolicy, ListedLane, QUEUE_GROUP};
 use wiber_protocol::lanes::LISTED_LANES;
 
 use super::jobs::Consumer;
@@ -17,46 +18,56 @@ use crate::{
 };
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum LanesAction {
-    /// List the lanes of a group or a queue: what waits, what runs, and why it waits
+pub(crate) enum LanesAction {
+    /// List the lanes of a group: what waits, what runs, and why it waits
     #[command(after_help = exit_codes!("if the lanes were listed", "if not"))]
     Lanes(Consumer),
     /// Give one lane a weight, limits or a pause of its own
     #[command(after_help = concat!(
-        "Examples:\n  wiber groups lane mails --lane urgent --weight 5\n  wiber groups lane mails --lane acme --paused\n\n",
+        "Examples:\n  wiber groups lane orders billing --lane urgent --weight 5\n  wiber groups lane orders billing --lane acme --paused\n\n",
         exit_codes!("if the lane has these settings", "if not")
     ))]
     Lane {
         #[command(flatten)]
         of: Consumer,
-        /// The lane: the start of its jobs' keys. `(none)` has the jobs without a key
-        #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
-        lane: String,
         #[command(flatten)]
-        settings: LaneValues,
-        /// Make the lane like the others, but for the given settings
-        #[arg(long)]
-        reset: bool,
+        change: LaneChange,
     },
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LaneChange {
+    /// The lane: the start of its jobs' keys. `(none)` has the jobs without a key
+    #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
+    lane: String,
+    #[command(flatten)]
+    settings: LaneValues,
+    /// Make the lane like the others, but for the given settings
+    #[arg(long)]
+    reset: bool,
 }
 
 const LANES: Listing<ListedLane> = Listing {
     noun: "lane",
-    columns: &[
+    columns: &columns("retrying"),
+    row: |lane| row("", lane),
+};
+
+const fn columns(retrying: &'static str) -> [Column; 9] {
+    [
         Column::text("lane"),
         Column::number("waiting"),
         Column::number("running"),
-        Column::number("retrying"),
+        Column::number(retrying),
         Column::number("weight"),
         Column::number("max running"),
         Column::number("rate"),
         Column::text("paused"),
         Column::text("held by"),
-    ],
-    row,
-};
+    ]
+}
 
-fn row(lane: &ListedLane) -> Vec<Cell> {
+fn row(group: &str, lane: &ListedLane) -> Vec<Cell> {
     let mut cells = vec![Cell::new(one_line(&lane.lane))];
     cells.extend([lane.waiting, lane.running, lane.retrying].map(|count| Cell::new(count.to_string())));
     let settings = lane.settings.all().0.into_iter();
@@ -67,13 +78,13 @@ fn row(lane: &ListedLane) -> Vec<Cell> {
     );
     let until = lane.until_ms.map(|ms| format!(", until {}", zoned_time(ms)));
     cells.push(Cell::known(lane.why, |why| {
-        format!("{}{}", why.text(), until.as_deref().unwrap_or_default())
+        format!("{}{}", obstacle(group, why), until.as_deref().unwrap_or_default())
     }));
     cells
 }
 
 impl LanesAction {
-    pub(super) async fn apply(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+    pub(crate) async fn apply(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
         match self {
             Self::Lanes(of) => {
                 let (group, mut next) = (of.handle(client), Some(None::<String>));
@@ -88,13 +99,23 @@ impl LanesAction {
                     }
                     Ok(None)
                 };
-                LANES.print_pages(page, is_json).await
+                let mut listing = LANES;
+                if of.group == QUEUE_GROUP {
+                    listing.row = |lane| row(QUEUE_GROUP, lane);
+                }
+                if !is_json && of.sleeping(client).await > 0 {
+                    listing.columns = &const { columns("sleeping or retrying") };
+                }
+                listing.print_pages(page, is_json).await
             }
             Self::Lane {
                 of,
-                lane,
-                settings,
-                reset,
+                change:
+                    LaneChange {
+                        lane,
+                        settings,
+                        reset,
+                    },
             } => {
                 settings
                     .0

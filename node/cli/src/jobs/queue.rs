@@ -1,4 +1,4 @@
-//! The queue on the command line of `wiber jobs`, and the errors that name it.
+//! The queue on the command line of `wiber jobs` and `wiber queues`, and the errors that name it.
 
 use anyhow::anyhow;
 use clap::Args;
@@ -7,16 +7,20 @@ use wiber_client::WorkError;
 use crate::topic;
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct QueueName {
+pub(crate) struct QueueName {
     /// The queue
     #[arg(id = "topic", value_name = "QUEUE", value_parser = topic::topic_name)]
-    pub(super) name: String,
+    pub(crate) name: String,
 }
 
 impl QueueName {
+    pub(crate) fn missing(&self) -> String {
+        format!("there is no queue {}; `wiber queues` lists them", self.name)
+    }
+
     pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
         match error {
-            WorkError::NoSuchGroup => anyhow!("there is no queue {}; `wiber queues` lists them", self.name),
+            WorkError::NoSuchGroup => anyhow!(self.missing()),
             other => other.into(),
         }
     }

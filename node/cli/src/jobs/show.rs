@@ -77,10 +77,7 @@ fn described(job: &JobRecord) -> String {
         ("key", job.key.clone()),
         ("unique", job.unique.clone()),
         ("priority", job.priority.map(|priority| priority.to_string())),
-        (
-            "max deliveries",
-            job.max_deliveries.map(|count| count.to_string()),
-        ),
+        ("max attempts", job.max_deliveries.map(|count| count.to_string())),
         ("user", job.user.clone()),
         ("added", job.enqueued_ms.map(zoned_time)),
         ("due", job.due_ms.map(zoned_time).or(waits_for_name)),

@@ -225,12 +225,16 @@ fn report(export: &Export) -> anyhow::Result<String> {
                 .to_owned(),
             );
             writeln!(text, "  {group}: {}", parts.join(", "))?;
-            let group = if group == QUEUE_GROUP {
-                String::new()
+            if group == QUEUE_GROUP {
+                writeln!(commands, "  wiber queues resume {}", quoted(topic.name))?;
             } else {
-                format!(" {}", quoted(group))
-            };
-            writeln!(commands, "  wiber groups resume {}{group}", quoted(topic.name))?;
+                writeln!(
+                    commands,
+                    "  wiber groups resume {} {}",
+                    quoted(topic.name),
+                    quoted(group)
+                )?;
+            }
         }
         if topic.groups.is_empty() && topic.schedules > 0 {
             writeln!(

@@ -115,7 +115,7 @@ pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
     shown.chain(more).collect()
 }
 
-/// Returns a line for each of the worst items, with the names under which `wiber groups dismiss` takes its harms.
+/// Returns a line for each of the worst items, with the names under which `wiber queues dismiss` takes its harms.
 pub(super) fn lines(attention: &Attention) -> String {
     let shown = attention.items.iter().take(SHOWN_ITEMS).map(|item| {
         let harms = if item.harms.is_empty() {

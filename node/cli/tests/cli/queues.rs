@@ -9,7 +9,10 @@ use wiber_client::{
     Publish, QueueChanges, RecordDetails, WorkError,
 };
 
-use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
+use crate::{
+    cluster::{Cluster, Process, TIMEOUT, wait_for},
+    jobs::says,
+};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -321,4 +324,68 @@ async fn the_loop_drops_a_cancelled_handler_before_the_next_job_of_its_key_start
         ended = queue.worker().parallel(2).run(handler) => panic!("{ended:?}"),
         done = timeout(TIMEOUT, person) => done.unwrap(),
     }
+}
+
+#[test]
+fn an_action_without_a_queue_lists_only_an_existing_queue_of_its_name() {
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q");
+    assert_eq!(cluster.ok("queues list"), cluster.ok("queues"));
+    says(&cluster, "queues delete", 2, "needs the name of a queue");
+    for noun in ["topics", "groups"] {
+        says(&cluster, &format!("{noun} list"), 0, "name of a topic");
+    }
+    for word in [
+        "list", "show", "pause", "resume", "purge", "delete", "lanes", "lane", "dismiss",
+    ] {
+        cluster.ok(&format!("queues set {word}"));
+        let listed = says(&cluster, &format!("queues {word}"), 0, "listing the queue");
+        assert_eq!(listed, cluster.ok(&format!("queues list {word}")));
+        assert_eq!(listed.lines().count(), 2);
+    }
+}
+
+#[test]
+fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
+    let cluster = Cluster::start(1);
+    cluster.ok("jobs add q x --id dead");
+    let failing = worker(&cluster, "--max-deliveries 1", "exit 1");
+    await_count(&cluster, "dead", 1);
+    assert_eq!(cluster.ok("queues pause q"), "paused q\n");
+    drop(failing);
+    cluster.ok("jobs add q x");
+    cluster.ok("jobs add q x --delay 1h");
+    cluster.ok("queues dismiss q --harms dead");
+    let state = || {
+        let of = document(&cluster, "queues show q");
+        json!([
+            of["paused"],
+            of["scheduled"],
+            of["counts"]["waiting"],
+            of["counts"]["dead"]
+        ])
+    };
+    cluster.ok("groups set q audit");
+    for action in ["purge", "delete"] {
+        says(&cluster, &format!("queues {action} q"), 2, "--yes");
+        says(
+            &cluster,
+            &format!("queues {action} q --yes"),
+            1,
+            "audit also reads",
+        );
+        says(
+            &cluster,
+            &format!("queues {action} dead.q.workers --yes"),
+            1,
+            "no queue",
+        );
+    }
+    assert_eq!(state(), json!([true, 1, 1, 1]));
+    cluster.ok("groups delete q audit");
+    cluster.ok("queues purge q --yes");
+    cluster.ok("queues resume q");
+    assert_eq!(state(), json!([false, 0, 0, 0]));
+    cluster.ok("queues delete q --yes");
+    assert_eq!(cluster.ok("topics"), "no topics\n");
 }

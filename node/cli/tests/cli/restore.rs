@@ -129,7 +129,7 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
                 .contains("waiting")
         );
         let _worker = worker(&cluster, queue, "echo $(cat) >> ran-$WIBER_TOPIC");
-        cluster.ok(&format!("groups resume {queue}"));
+        cluster.ok(&format!("queues resume {queue}"));
         assert!(!is_paused());
         for id in ["waiting", "running", "retrying", "delayed"] {
             if matches!(id, "retrying" | "delayed") {

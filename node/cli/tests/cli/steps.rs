@@ -90,6 +90,12 @@ async fn go_on(cluster: &Cluster) -> Checked {
         "jobs children q a",
         &["packed", "pack: 2 children, 1 open, 1 done"],
     );
+    shows(
+        cluster,
+        "groups jobs q",
+        &["0 retrying", "1 sleeping", "sleeping a"],
+    );
+    shows(cluster, "queues show q", &["retrying 0", "sleeping 1"]);
     shows(cluster, "queues q", &["sleeping", " 0 0 0 0 0 0 0 0 no - 1"]);
     assert_eq!(
         document(cluster, "queues mails")["queues"][0]["counts"]["waiting"],

@@ -134,6 +134,14 @@ fn a_deploy_at_another_time_is_not_blamed() {
 }
 
 #[test]
+fn a_deploy_late_in_the_first_slow_period_is_named() {
+    // The period from 100 s to 90 s ago has only slow attempts, as after a gap without workers.
+    let name = day(0, 1, &[(400, 100), (101, 1_000)], STEADY);
+    let slowdown = judged(0, &name, &[93]).slowdown.unwrap();
+    assert_eq!(slowdown.version.as_deref(), Some("93"));
+}
+
+#[test]
 fn a_rolling_deploy_is_one_rise() {
     check(
         2,

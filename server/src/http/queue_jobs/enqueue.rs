@@ -28,7 +28,7 @@ use crate::{
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_publish("POST /api/queues/{queue}/jobs", enqueue)
         .summary("enqueue", "Add jobs to a queue")
         .details(

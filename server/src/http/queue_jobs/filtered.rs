@@ -35,7 +35,7 @@ const STEERING_TIME: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Routes<GatewayState> {
     const STEPS: &str = "The filter is in the body or in the query. Repeat the request with `next` as long as the answer has one.";
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_look("GET /api/queues/{queue}/jobs", search)
         .summary("search_jobs", "List and search the jobs of a queue")
         .details(

@@ -48,6 +48,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[409, 504])
         .for_publish("POST /api/queues/{queue}/jobs/{id}/signal", signal)
         .summary("signal_job", "Send a signal to a job")
+        .listed_under(Section::Queues)
         .details("The job keeps a signal that comes before its wait. A repeat with the same data changes nothing.")
         .errors(&[409, 504])
 }

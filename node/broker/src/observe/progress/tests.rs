@@ -95,7 +95,7 @@ fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
     let backlog = |waiting, rate| {
         move |at, facts: &mut Facts| {
             (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
-            facts.held_by = Some(LaneWait::Rate);
+            facts.held_by = Some(LaneWait::MaxRunning);
             work(facts, rate, 0, 0);
         }
     };
@@ -103,6 +103,20 @@ fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
     assert_eq!(harms_after(70, backlog(500, 100)), []);
     assert_eq!(harms_after(70, backlog(500, 1)), [Harm::Behind]);
     assert_eq!(harms_after(70, backlog(2, 0)), [Harm::Behind]);
+}
+
+#[test]
+fn a_rate_limit_is_harmless_unless_the_backlog_grows() {
+    let limited = |new_per_s: u64| {
+        move |at: u64, facts: &mut Facts| {
+            facts.counts.waiting = 500 + new_per_s * at - at;
+            facts.held_by = (at % 2 == 1).then_some(LaneWait::Rate);
+            work(facts, 1, 0, 0);
+        }
+    };
+    assert_eq!(harms_after(200, limited(0)), []);
+    assert_eq!(harms_after(200, limited(1)), []);
+    assert_eq!(harms_after(200, limited(2)), [Harm::Behind]);
 }
 
 #[test]

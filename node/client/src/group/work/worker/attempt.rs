@@ -57,6 +57,7 @@ impl Worker {
             .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
             .map(Duration::from_millis);
         let (mut task, id, has_key) = (None, job.id.clone(), job.key.is_some());
+        let name = &self.job_name(offset, &id);
         let running = async {
             let _place = places.acquire().await;
             if let Some(ending) = self.check_receipt(&lease, pause + arrived.elapsed()).await {
@@ -65,9 +66,7 @@ impl Worker {
             let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(with_text(job)))));
             Ending::Failed(match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
-                    return self
-                        .store(&lease, offset, Finish::new(results.into(), asked))
-                        .await;
+                    return self.store(&lease, name, Finish::new(results.into(), asked)).await;
                 }
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(panic)) => JobError::retry(panic).kind("Panic"),
@@ -87,9 +86,9 @@ impl Worker {
             Ending::Over(..) => release().await,
             Ending::Failed(error) => {
                 if !matches!(error.then, Then::Defer(..)) {
-                    self.problem(format!("offset {offset} failed: {}", error.text));
+                    self.problem(format!("{name} failed: {}", error.text));
                 }
-                self.until_answered(|| self.give_back(receipt, offset, &error, own_delay))
+                self.until_answered(|| self.give_back(receipt, name, &error, own_delay))
                     .await
             }
             Ending::Cancelled => match release().await {
@@ -101,9 +100,15 @@ impl Worker {
         match answered {
             Ok(()) => {}
             Err(WorkError::Cancelled) => (self.report)(WorkerEvent::Cancelled(offset)),
-            Err(error) => self.problem(format!(
-                "the answer for offset {offset} may not be stored: {error}"
-            )),
+            Err(error) => self.problem(format!("the answer for {name} may not be stored: {error}")),
+        }
+    }
+
+    /// Names a job as a person looks it up: by its id in a queue, and by its offset in another group.
+    fn job_name(&self, offset: u64, id: &str) -> String {
+        match &*self.group.name {
+            QUEUE_GROUP => format!("job {id}"),
+            _ => format!("offset {offset}"),
         }
     }
 
@@ -130,13 +135,14 @@ impl Worker {
         if timeout(STOP_TIME, &mut task).await.is_ok() {
             return;
         }
+        let name = self.job_name(offset, id);
         match self.excludes_others(offset, id, has_key).await {
             Ok(false) => return,
             Ok(true) => {}
-            Err(error) => tracing::debug!("cannot find out whether jobs wait for offset {offset}: {error}"),
+            Err(error) => tracing::debug!("cannot find out whether jobs wait for {name}: {error}"),
         }
         self.problem(format!(
-            "offset {offset} cannot be stopped, and keeps its key or unique name while its handler blocks a thread"
+            "{name} cannot be stopped, and keeps its key or unique name while its handler blocks a thread"
         ));
         let mut given_up = self.stuck.subscribe();
         tokio::select! {
@@ -195,7 +201,7 @@ impl Worker {
     async fn give_back(
         &self,
         receipt: &str,
-        offset: u64,
+        name: &str,
         error: &JobError,
         own_delay: Option<Duration>,
     ) -> Result<(), WorkError> {
@@ -206,7 +212,7 @@ impl Worker {
             Then::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
                 Err(error @ WorkError::Refused(..)) => {
                     self.problem(format!(
-                        "offset {offset} cannot be deferred, so it loses an attempt: {error}"
+                        "{name} cannot be deferred, so it loses an attempt: {error}"
                     ));
                     failure.delay(Some(delay))
                 }
@@ -217,7 +223,7 @@ impl Worker {
     }
 
     /// Finishes a job. While the cluster has no room for its messages, they wait, so that the job need not run again.
-    async fn store(&self, lease: &Lease, offset: u64, mut finish: Finish) -> Ending {
+    async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> Ending {
         let mut waits_since = None;
         loop {
             let receipt = lease.receipt();
@@ -225,7 +231,7 @@ impl Worker {
                 return Ending::Over(receipt, Ok(()));
             };
             if let Some(part) = finish.leave_out(&error) {
-                self.problem(format!("offset {offset} ends without {part}: {error}"));
+                self.problem(format!("{name} ends without {part}: {error}"));
                 continue;
             }
             let refused = format!("the result was refused: {error}");
@@ -242,7 +248,7 @@ impl Worker {
                     if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>
                 {
                     if waits_since.is_none() {
-                        self.problem(format!("the result of offset {offset} waits for room: {error}"));
+                        self.problem(format!("the result of {name} waits for room: {error}"));
                         waits_since = Some(Instant::now());
                     }
                     sleep(ANSWER_PAUSE).await;
@@ -253,9 +259,7 @@ impl Worker {
                 _ if lease.receipt() != receipt => continue,
                 _ => return Ending::Over(receipt, Err(error)),
             };
-            self.problem(format!(
-                "offset {offset} runs again in {delay:?}, because {refused}"
-            ));
+            self.problem(format!("{name} runs again in {delay:?}, because {refused}"));
             return Ending::Failed(JobError::defer(delay));
         }
     }

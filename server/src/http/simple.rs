@@ -1,4 +1,4 @@
-//! The older routes, which existing scripts use. New scripts should use those under `/api/topics` and `/api/nodes`.
+//! The simple routes: send a line, read the last lines, and kill or restart a node.
 
 use axum::{Json, extract::State, http::HeaderName};
 use schemars::JsonSchema;
@@ -16,7 +16,7 @@ use crate::{
 const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Older)
+    Routes::new(Section::Simple)
         .for_publish("POST /dm/{convo}", publish)
         .summary("publish_line", "Publish a line")
         .errors(&[409, 507])
@@ -26,6 +26,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str()))
         .for_publish("GET /api/history/{convo}", history_page::<true>)
         .summary("read_history", "Read a conversation")
+        .listed_under(Section::Other)
         .details("Without a majority, returns what one node has.")
         .for_operate("POST /cluster/node/{id}/kill", kill)
         .summary("kill_node", "Kill a node")
@@ -68,7 +69,7 @@ async fn publish(
 const DEFAULT_COUNT: u64 = 50;
 
 /// The parameters of a request for a conversation's history. Unknown parameters are an error if `STRICT` is true. The
-/// older route ignores them.
+/// simple route ignores them.
 #[derive(JsonSchema)]
 struct HistoryQuery<const STRICT: bool> {
     /// How many of the conversation's newest records to return, at most [`wiber_api::service::HISTORY_LIMIT`].

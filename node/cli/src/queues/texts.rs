@@ -1,0 +1,62 @@
+//! The settings of a queue in words.
+
+use wiber_client::Queue;
+use wiber_protocol::{
+    jobs::Difference,
+    settings::{GroupPolicy, Retention, TopicPolicy, Unit},
+};
+
+use crate::{exit::one_line, groups::settings::described, units};
+
+pub(super) fn settings(queue: &Queue) -> String {
+    let kept = match queue.retention {
+        Retention::Done => format!(", keep done {}", units::exact_span(queue.keep_done_ms)),
+        _ => String::new(),
+    };
+    described(&queue.settings) + &kept
+}
+
+/// Returns the [`differences`], and a line if ended jobs are deleted early.
+pub(super) fn notes(queue: &Queue) -> String {
+    let early = queue.kept_ms.map(|ms| {
+        format!(
+            "{}: ended jobs stay for only {}, because of limits.max_ended_jobs, another limit or a full disk\n",
+            one_line(&queue.name),
+            units::whole_span(ms).trim_end()
+        )
+    });
+    differences(queue) + &early.unwrap_or_default()
+}
+
+/// Returns a line for each setting that is not as the code of a program has declared it.
+pub(super) fn differences(queue: &Queue) -> String {
+    let line = |Difference {
+                    setting, code, now, ..
+                }: &Difference| {
+        let field = GroupPolicy::FIELDS
+            .iter()
+            .chain(TopicPolicy::FIELDS)
+            .find(|field| field.name == setting)?;
+        let with_unit = |unit, number: u64| {
+            if unit == Unit::Ms {
+                units::exact_span(number)
+            } else {
+                number.to_string()
+            }
+        };
+        let shown = |text: &str| {
+            Some(field.kind.show(
+                &field.kind.parse(text, |_, digits| digits.parse().ok())?,
+                with_unit,
+            ))
+        };
+        Some(format!(
+            "{}: {} is {}, and {} in the code\n",
+            one_line(&queue.name),
+            field.option,
+            shown(now)?,
+            shown(code)?
+        ))
+    };
+    queue.differs.iter().filter_map(line).collect()
+}
