@@ -73,6 +73,11 @@ export const appPort: Contender = {
           },
           hear(text, send) {
             if (text === '{}') send('{}');
+            // Like an SDK, the reader subscribes again when its channel gets its first record, and so its epoch.
+            if (text.includes('"code":2500')) {
+              start = undefined;
+              send(JSON.stringify({ id: 3, subscribe: { channel, recover: true } }));
+            }
             const replies = text.trim().split('\n').map((line) => JSON.parse(line) as { subscribe?: typeof start; error?: unknown });
             if (replies.some((reply) => reply.error)) throw new Error(text);
             const subscribed = replies.find((reply) => reply.subscribe)?.subscribe;

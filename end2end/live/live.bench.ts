@@ -54,7 +54,8 @@ for (const contender of CONTENDERS) {
 
 for (const contender of [records, appPort]) {
   test(`crowd ${contender.name}`, async ({ rig }) => {
-    const count = Number(process.env.WIBER_CROWD ?? Math.min(CROWD, maxOpenFiles() - SPARE_FILES));
+    const files = Math.floor(maxOpenFiles() * (contender === appPort ? 0.75 : 1));
+    const count = Number(process.env.WIBER_CROWD ?? Math.min(CROWD, files - SPARE_FILES));
     const topics = range(count).map((reader) => `crowd-${reader}`);
     const audience = new Audience(rig, await contender.start(rig, 2));
     const storeForAll = (text: string) => rig.store(topics.map((topic) => ({ topic, text })));

@@ -119,16 +119,25 @@ test('two people talk through two gateways, until one of them is removed', async
   second.kill('SIGKILL');
   await expect(ada.locator('#present')).toHaveText('is away', { timeout: 60_000 });
   await enter(bob, 'Message', 'written <b>offline</b>');
-  await guide.secondGateway();
+  const restarted = await guide.secondGateway();
   await bob.reload();
   for (const page of [ada, bob]) await expect(page.locator('#messages li')).toHaveText([...lines, 'written <b>offline</b>']);
 
   await guide.run(WIBER, 'users', 'remove', 'bob');
   await expect(bob.locator('#state')).toHaveText('disconnected');
+  // Ada's phone is offline during the erasure.
+  const phone = await context.newPage();
+  await guide.open(phone, 'ada', 1);
+  await enter(phone, 'Write to', 'bob');
+  await expect(phone.locator('#messages li')).toHaveCount(4);
+  restarted.kill('SIGKILL');
+  await expect(phone.locator('#state')).toHaveText('connecting');
   const erased = await fetch(`${cluster.url}/api/users/erase`, { method: 'POST', body: '{"user":"bob"}' });
   expect(await erased.json()).toEqual({ erased: 1 });
   await expect(ada.locator('#list a')).toHaveText(['shop (1)']);
   await expect(ada.locator('#messages li')).toHaveCount(0);
+  await guide.secondGateway();
+  await expect(phone.locator('#messages li')).toHaveCount(0, { timeout: 60_000 });
   await guide.open(bob, 'bob', 1);
 });
 

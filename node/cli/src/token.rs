@@ -74,13 +74,13 @@ fn find_secret() -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Returns the first line that is not empty and no part of a public key.
+/// Returns the first line that is not empty, no comment and no part of a public key.
 fn first_secret(text: &str) -> Option<&str> {
     let mut is_in_key = false;
     text.lines().map(str::trim).find(|line| {
         let is_boundary = line.starts_with("-----");
         is_in_key ^= is_boundary;
-        !is_boundary && !is_in_key && !line.is_empty()
+        !is_boundary && !is_in_key && !line.is_empty() && !line.starts_with('#')
     })
 }
 

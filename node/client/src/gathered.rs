@@ -70,8 +70,10 @@ async fn serve<R: Gather>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call<R>
         for (request, caller) in requests.iter().zip(callers) {
             let answer = match &mut together {
                 Ok(answers) => Ok(answers.next().expect("each request has an answer")),
-                // The refusal may concern only one of the requests.
-                Err(ReadError::Rejected(_)) if requests.len() > 1 && !caller.is_closed() => {
+                // The refusal may concern only one of the requests. `not_marked` is about the cluster, and concerns all.
+                Err(ReadError::Rejected(why))
+                    if !why.starts_with("ERR not_marked") && requests.len() > 1 && !caller.is_closed() =>
+                {
                     let alone = ask(&mut connection, &inner, slice::from_ref(request)).await;
                     alone.map(|mut answers| answers.remove(0))
                 }

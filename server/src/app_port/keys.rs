@@ -20,9 +20,9 @@ use super::refusal::Refusal;
 const MIN_SECRET_BYTES: usize = 32;
 /// How far the signer's clock may be ahead when it sets `nbf`.
 const LEEWAY_S: u64 = 10;
-/// The beginnings of comments, of JSON web keys, of SSH keys, and of public keys in bare base64. None of them is secret.
-const NO_SECRETS: [&str; 9] = [
-    "#", "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
+/// The beginnings of JSON web keys, of SSH keys, and of public keys in bare base64. None of them is secret.
+const NO_SECRETS: [&str; 8] = [
+    "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
 ];
 
 /// The keys that may have signed a token.
@@ -74,7 +74,7 @@ impl Keys {
                 ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_) => {
                     "`aud` differs from --app-audience"
                 }
-                _ => "a claim is missing or malformed; `sub` must be a string, and `exp` a number",
+                _ => "the claims are no JSON object, or `nbf` or `aud` is malformed",
             }));
         }
         Err(Refusal::invalid_token("no key of the gateway has signed it"))
@@ -86,7 +86,7 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
     let mut keys = Vec::new();
     let mut lines = (1..)
         .zip(text.lines().map(str::trim))
-        .filter(|(_, line)| !line.is_empty());
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     while let Some((number, line)) = lines.next() {
         let key = if line == "-----BEGIN PUBLIC KEY-----" {
             let mut block = vec![line];
@@ -98,7 +98,7 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
             }
             public_key(&block.join("\n")).ok_or("begins no public key for RSA, P-256, P-384 or Ed25519")
         } else if line.contains("-----") || NO_SECRETS.iter().any(|start| line.starts_with(start)) {
-            Err("looks like a comment or a key: write a secret, or a key as `openssl pkey -pubout` prints it")
+            Err("looks like a key: write a secret, or a key as `openssl pkey -pubout` prints it")
         } else {
             let secret = DecodingKey::from_secret(line.as_bytes())
                 .ok()
@@ -158,9 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn short_secrets_comments_and_empty_files_are_refused() {
+    fn comments_are_skipped_and_short_secrets_and_empty_files_are_refused() {
         let secret = "s".repeat(32);
-        assert_eq!(parse(&format!("{secret}\r\n\n {secret}2")).unwrap().len(), 2);
+        assert_eq!(
+            parse(&format!("{secret}\r\n# {secret}\n\n {secret}2"))
+                .unwrap()
+                .len(),
+            2
+        );
         for text in ["\n", &secret[1..], &format!("# {secret}")] {
             assert!(parse(text).is_err(), "{text}");
         }

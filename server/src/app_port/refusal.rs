@@ -38,6 +38,11 @@ impl Refusal {
         "the cluster has no room for a new channel: try again later",
     );
     pub(super) const DENIED: Self = Self::new(103, Cause::Permission, "permission denied");
+    pub(super) const UNSORTED: Self = Self::new(
+        103,
+        Cause::Permission,
+        "permission denied: the two names of a conversation are sorted and percent-encoded",
+    );
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
     pub(super) const UNRECOVERABLE: Self = Self::ordinary(112, "unrecoverable position");

@@ -10,7 +10,7 @@ use axum::{
     routing::get,
 };
 use futures_util::FutureExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wiber_net::pending::LOGIN_TIMEOUT;
@@ -37,9 +37,17 @@ pub(super) fn router(port: Arc<Port>, sockets: Sockets) -> Router {
     let unknown = format!("This port serves only {SOCKET_PATH} and /healthz.");
     Router::new()
         .route(SOCKET_PATH, get(open))
-        .route("/healthz", get(async || Json(json!({"status": "ok"}))))
+        .route("/healthz", get(health))
         .fallback((StatusCode::NOT_FOUND, Json(json!({"detail": unknown}))))
         .with_state((port, sockets))
+}
+
+async fn health(State((port, _)): State<(Arc<Port>, Sockets)>) -> (StatusCode, Json<Value>) {
+    if port.store.is_ready().await {
+        return (StatusCode::OK, Json(json!({"status": "ok"})));
+    }
+    let detail = "This gateway does not reach a majority of the nodes.";
+    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"detail": detail})))
 }
 
 async fn open(

@@ -14,7 +14,7 @@ use tokio::{
 };
 use wiber_client::{Client, Consistency, ReadError};
 use wiber_net::accept::LogInterval;
-use wiber_protocol::jobs::QUEUE_GROUP;
+use wiber_protocol::{conversation::sorted_topic, jobs::QUEUE_GROUP};
 
 pub(super) use self::reading::{Following, Start, size_of_body};
 use self::{headroom::Headroom, queue_check::QueueCheck};
@@ -43,6 +43,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The size of a client in that list, without its name and `info`.
 const CLIENT_BYTES: usize = 100;
+/// The health check waits this long, which is more than an election takes.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Store {
     messages: Messages,
@@ -85,6 +87,15 @@ impl Store {
                 NotAdmitted::Removed => Refusal::REMOVED,
                 NotAdmitted::Unavailable => Refusal::UNAVAILABLE,
             })
+    }
+
+    /// Returns whether the gateway reaches a majority, without which it admits nobody.
+    pub(super) async fn is_ready(&self) -> bool {
+        // Any user will do: all checks of one moment share a strong read.
+        matches!(
+            timeout(READY_TIMEOUT, self.client.removal_of("-")).await,
+            Ok(Ok(_))
+        )
     }
 
     pub(super) fn is_removed(&self, admission: &Admission) -> bool {
@@ -145,15 +156,17 @@ impl Store {
 
     async fn authorize(&self, user: &User, rate: Rate, right: Right, channel: &str) -> Result<(), Refusal> {
         user.take(rate)?;
-        let is_allowed = user.may(right, channel)
-            && (channel.starts_with(PERSONAL_PREFIX)
+        if !user.may(right, channel) {
+            return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED));
+        }
+        let is_allowed = channel.starts_with(PERSONAL_PREFIX)
                 // History relies on the strong read of the check: without a majority, an extent can be outdated.
                 || right != Right::History && self.is_plain(channel)
                 || !self
                     .queue_check
                     .is_queue(channel)
                     .await
-                    .map_err(|error| self.unread(&error))?);
+                    .map_err(|error| self.unread(&error))?;
         is_allowed.then_some(()).ok_or(Refusal::DENIED)
     }
 

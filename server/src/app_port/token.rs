@@ -14,6 +14,8 @@ use super::{
 const MAX_INFO_BYTES: usize = 1 << 10;
 /// How far `iat` may be ahead. A token from the future would outlive the removal of its user.
 const MAX_AHEAD_MS: i64 = 10_000;
+/// The year 10000. A later `exp` was given in milliseconds, and would never expire.
+const LATEST_EXP_MS: i64 = 253_402_300_800_000;
 /// An SDK is told to refresh its token this long before `exp`, or after three quarters of a shorter time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
 /// Timers of some SDKs overflow beyond 2³¹ ms.
@@ -46,6 +48,29 @@ pub(super) struct Claims {
     pub allow: Option<Allowed>,
 }
 
+/// Returns the rule of the first claim that has the wrong form.
+fn malformed(given: &Value) -> &'static str {
+    let rules = [
+        ("exp", "`exp` must be a number"),
+        ("iat", "`iat` must be a number"),
+        ("conversations", "`conversations` must be true or false"),
+        (
+            "caps",
+            "`caps` must be a list of {channels: [..], allow: [sub|pub|hst|prs], match?: wildcard}",
+        ),
+        ("channels", "`channels` must be a list of strings"),
+        ("channel", "`channel` must be a string"),
+        ("allow", "`allow` must be a list of sub, pub, hst and prs"),
+    ];
+    let is_wrong = |name: &str| {
+        Claims::deserialize(serde_json::json!({"sub": "", "exp": 0, name: given[name]})).is_err()
+    };
+    rules
+        .into_iter()
+        .find(|(name, _)| is_wrong(name))
+        .map_or("`sub` must be a string", |(_, rule)| rule)
+}
+
 impl Claims {
     /// Verifies a connection token, or with `channel` a subscription token.
     pub(super) fn verify(
@@ -54,7 +79,8 @@ impl Claims {
         channel: Option<&str>,
         now_ms: i64,
     ) -> Result<Self, Refusal> {
-        let claims: Self = keys.verify(token)?;
+        let given: Value = keys.verify(token)?;
+        let claims = Self::deserialize(&given).map_err(|_| Refusal::invalid_token(malformed(&given)))?;
         let fault = if claims.channel.as_deref() != channel {
             match channel {
                 Some(_) => "the claim `channel` must name this channel",
@@ -66,6 +92,8 @@ impl Claims {
             "`iat` is in the future; it counts seconds"
         } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
             "`info` has at most 1024 bytes"
+        } else if claims.exp.0 > LATEST_EXP_MS {
+            "`exp` counts seconds, not milliseconds"
         } else if claims.exp.0 <= now_ms {
             return Err(Refusal::EXPIRED_TOKEN);
         } else {

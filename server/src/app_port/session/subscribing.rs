@@ -146,7 +146,7 @@ impl Session {
                 epoch: following.epoch.to_string(),
                 // The SDK saves this offset at once. With the topic's end here, a cut would lose what lies between.
                 offset: following.offset,
-                data: format!(r#"{{"end":{}}}"#, following.end).into(),
+                data: format!(r#"{{"start":{},"end":{}}}"#, following.start, following.end).into(),
                 ..subscribed
             };
             source = Source::Topic(Cursor::new(following));

@@ -28,6 +28,8 @@ pub(crate) struct Following {
     pub reader: Reader,
     pub epoch: Epoch,
     pub offset: u64,
+    /// Records below this offset are deleted, also those that the client has.
+    pub start: u64,
     /// The reader has caught up when it has delivered this offset.
     pub end: u64,
     pub is_recovered: bool,
@@ -94,6 +96,7 @@ impl Store {
         Ok(Some(Following {
             reader: reader.map_err(|error| self.rejected(&error))?,
             is_recovered: recovered(&extent).is_some(),
+            start: extent.log_start_offset,
             epoch: extent.epoch,
             offset,
             end,
@@ -127,6 +130,7 @@ impl Store {
         };
         let (page, current) = self.read_current(user, channel, read, has_start).await?;
         let may_have_more = match start {
+            _ if limit == 0 => page.log_start_offset <= page.high_watermark,
             Start::Newest | Start::Before(_) => page
                 .records
                 .first()

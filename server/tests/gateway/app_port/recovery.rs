@@ -36,6 +36,10 @@ fn a_recovery_answers_with_the_clients_offset_and_admits_each_loss() {
     assert_eq!(recover(&other, 2, &epoch).0, json!([false, 5, 5]));
     rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":4}"#);
     assert_eq!(recover(&rig, 3, &epoch).0, json!([true, 3, 6]));
+    assert_eq!(
+        rig.user("ada", &json!({})).subscribe(DM).unwrap()["data"]["start"],
+        4
+    );
     for lost in [0, 2, 7, u64::MAX] {
         assert_eq!(recover(&rig, lost, &epoch).0, json!([false, 6, 6]));
     }
@@ -115,4 +119,5 @@ fn without_a_majority_nothing_is_final_and_no_loss_is_reported() {
     );
     assert_eq!(rig.stranger().connect(&token("bob", &json!({}))), Err(3004));
     assert_eq!(ada.answer("subscribe"), Err(100));
+    assert_eq!(crate::http::ask(rig.port, "GET", "/healthz", &[], "").status, 503);
 }

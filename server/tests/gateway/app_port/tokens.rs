@@ -63,12 +63,13 @@ fn keys_rotate_and_a_public_key_is_never_a_secret() {
 #[test]
 fn a_claim_that_cannot_be_honoured_makes_the_token_invalid() {
     let rig = Rig::new(&["--app-audience", "chat"]);
-    rig.user("ada", &json!({"aud": "chat", "exp": 1e30}));
+    rig.user("ada", &json!({"aud": "chat", "exp": 9.9e9}));
     for (name, value) in [
         ("aud", json!(null)),
         ("aud", json!("shop")),
         ("sub", json!("")),
         ("sub", json!(42)),
+        ("exp", json!(now_s() * 1_000)),
         ("nbf", json!(now_s() + 3_600)),
         ("iat", json!(now_s() * 1_000)),
         ("conversations", json!("false")),
