@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use wiber_client::{Consistency, Read, ReadError, ReadFrom};
+use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
@@ -42,6 +42,9 @@ pub(crate) struct HistoryOptions {
     /// Start at this offset (the first offset is 1)
     #[arg(long, value_name = "N", group = "from")]
     offset: Option<u64>,
+    /// Print the newest records below this offset, to page backwards
+    #[arg(long, value_name = "N", group = "from", conflicts_with = "key")]
+    before: Option<u64>,
     /// Print the current value of this key; with -n or --offset, the key's stored records
     #[arg(long, value_parser = topic::key, conflicts_with = "since", allow_negative_numbers = true)]
     key: Option<String>,
@@ -80,9 +83,30 @@ fn deleted(options: &HistoryOptions, first: u64, kept: &RangeInclusive<u64>) -> 
         }
         (Some(_), ..) | (None, None, None) => return None,
         (None, Some(offset), _) => offset.max(1),
-        (None, None, Some(count)) => end.saturating_add(1).saturating_sub(count).max(1),
+        (None, None, Some(count)) => {
+            let before = end.saturating_add(1).min(options.before.unwrap_or(u64::MAX));
+            before.saturating_sub(count).max(1)
+        }
     };
     (wanted < start).then(|| format!("retention already deleted offsets {wanted} to {}", start - 1))
+}
+
+/// Turns a read of the `newest` records into a forward read of the last `count` records below the offset `before`.
+async fn ending_before(
+    client: &Client,
+    newest: Read,
+    mut before: u64,
+    count: u64,
+) -> Result<Read, ReadError> {
+    let mut found = 0;
+    while found < count {
+        let page = client
+            .read_page(&newest.clone().limit(count - found).before(before))
+            .await?;
+        let Some(first) = page.records.first() else { break };
+        (before, found) = (first.offset, found + page.records.len() as u64);
+    }
+    Ok(newest.from(ReadFrom::Offset(before.max(1))).limit(found))
 }
 
 /// Reads and prints the records one page at a time, so that memory stays bounded.
@@ -105,9 +129,15 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
         None if options.table => Read::table(&options.topic),
         None => range,
     };
-    let mut pages = client.read_all(read.consistency(consistency));
+    let mut read = read.consistency(consistency);
+    if let Some(before) = options.before {
+        read = ending_before(&client, read, before, options.count.unwrap_or(all)).await?;
+    }
+    let mut pages = client.read_all(read);
     let mut is_first = true;
-    while let Some(records) = pages.next_page_detailed().await? {
+    while let Some(mut records) = pages.next_page_detailed().await? {
+        // If records were deleted meanwhile, newer ones have taken their place.
+        records.retain(|record| options.before.is_none_or(|before| record.offset < before));
         if let (true, Some(first), Some(kept)) = (is_first, records.first(), pages.kept())
             && let Some(deleted) = deleted(options, first.offset, &kept)
         {

@@ -77,6 +77,8 @@ fn keys_are_read_as_values_and_tables_and_gaps_are_skipped_silently() {
         ("history t --table", "b=2,c=5,"),
         ("sub t --table -c 2", "b=2,c=5,"),
         ("history t -n 3", "b=2,c=5,a=,"),
+        ("history t -n 2 --before 6", "b=2,c=5,"),
+        ("history t --before 2", ""),
         ("history t --offset 1", "b=2,c=5,a=,"),
         ("sub t --last 3 -c 1", "b=2,"),
         ("sub t -g g --from-start -c 3", "b=2,c=5,a=,"),
