@@ -3,7 +3,13 @@
 //! Memory use is limited. While the browser does not read, no new frames are produced. While earlier messages of the
 //! browser wait to be handled, no new ones are read.
 
-use std::{pin::pin, sync::LazyLock, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::LazyLock,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use axum::extract::ws::{Message, Utf8Bytes};
 use futures_util::{
@@ -94,11 +100,12 @@ impl Pump {
         // A message from the browser that waits for free space in `input`.
         let mut pending = None;
         loop {
+            let listens = pending.is_none();
             tokio::select! {
                 () = &mut closing => return Some((CloseCode::Away, "the gateway is shutting down")),
                 () = &mut revoked => return Some((CloseCode::Policy, "the token is no longer valid")),
                 () = pass_on(self.input.as_ref(), &mut pending), if pending.is_some() => continue,
-                received = self.socket.receive(), if pending.is_none() => {
+                traffic = poll_fn(|context| poll_traffic(&mut self.socket, frames, listens, context)) => if let Some(received) = traffic {
                     self.last_received = Instant::now();
                     match received? {
                         Ok(Received::Text(text)) => pending = Some(text.into()),
@@ -110,15 +117,6 @@ impl Pump {
                         Err(Violation::NotUtf8) => return Some((CloseCode::Invalid, "a text message must be UTF-8")),
                         Err(Violation::Malformed) => return None,
                     }
-                }
-                frame = frames.next() => match frame {
-                    Some(frame) => {
-                        queue(frame, &mut self.socket);
-                        while self.socket.queued_bytes() < BATCH_BYTES && let Poll::Ready(Some(frame)) = poll!(frames.next()) {
-                            queue(frame, &mut self.socket);
-                        }
-                    }
-                    None => return Some((CloseCode::Normal, "")),
                 },
                 () = &mut ping => {
                     let idle_at = self.idle_at();
@@ -138,6 +136,9 @@ impl Pump {
                     Poll::Ready(sent) => sent?,
                     Poll::Pending => Box::pin(self.await_reader()).await?,
                 }
+            }
+            if frames.is_done() {
+                return Some((CloseCode::Normal, ""));
             }
         }
     }
@@ -183,6 +184,37 @@ pub(crate) fn on_grid(due: Instant) -> Instant {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let ms = u64::try_from((due - *START).as_millis()).unwrap_or_default();
     *START + Duration::from_millis(ms - ms % GRID_MS)
+}
+
+/// What [`Socket::receive`] returns.
+type Incoming = Option<Result<Received, Violation>>;
+
+/// Sends the frames that are ready, and receives one if the pump `listens`. Is also ready if frames are left or have ended.
+/// It stays pending after a usual delivery, so that the pump does not poll all its futures a second time.
+fn poll_traffic(
+    socket: &mut Socket,
+    frames: &mut Fuse<BoxStream<'static, Message>>,
+    listens: bool,
+    context: &mut Context<'_>,
+) -> Poll<Option<Incoming>> {
+    while socket.queued_bytes() < BATCH_BYTES
+        && let Poll::Ready(Some(frame)) = frames.poll_next_unpin(context)
+    {
+        queue(frame, socket);
+    }
+    let is_sent = match socket.queued_bytes() {
+        0 => true,
+        BATCH_BYTES.. => false,
+        _ => socket.poll_flush(context) == Poll::Ready(Some(())),
+    };
+    if listens && let Poll::Ready(received) = socket.poll_receive(context) {
+        return Poll::Ready(Some(received));
+    }
+    if is_sent && !frames.is_done() {
+        Poll::Pending
+    } else {
+        Poll::Ready(None)
+    }
 }
 
 fn queue(message: Message, socket: &mut Socket) {

@@ -12,7 +12,7 @@ use std::{
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf},
+    io::{AsyncRead as _, AsyncWrite as _, ReadBuf},
     time::{sleep, timeout},
 };
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
@@ -57,7 +57,10 @@ impl Socket {
         poll_fn(|context| self.poll_receive(context)).await
     }
 
-    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Received, Violation>>> {
+    pub(super) fn poll_receive(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Received, Violation>>> {
         loop {
             if let Some(received) = self.decoder.take().transpose() {
                 return Poll::Ready(Some(received));
@@ -95,13 +98,29 @@ impl Socket {
 
     /// Sends the queued frames, which count towards the budget meanwhile. Returns `None` if the connection is lost. Cancel safe.
     pub(crate) async fn flush(&mut self) -> Option<()> {
-        let _charge = self.connection.charge(self.out.len());
+        // Most frames are sent at once, and need not touch the counter that all threads share.
+        let mut charge = None;
+        poll_fn(|context| {
+            let flushed = self.poll_flush(context);
+            if flushed.is_pending() {
+                charge.get_or_insert_with(|| self.connection.charge(self.out.len()));
+            }
+            flushed
+        })
+        .await
+    }
+
+    /// Sends what the connection takes now. If that is not all, the caller must go on with [`Self::flush`].
+    pub(super) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
         while self.written_bytes < self.out.len() {
-            let written = self.stream.write(&self.out[self.written_bytes..]).await;
-            self.written_bytes += written.ok().filter(|bytes| *bytes > 0)?;
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.out[self.written_bytes..])) {
+                Ok(0) | Err(_) => return Poll::Ready(None),
+                Ok(bytes) => self.written_bytes += bytes,
+            }
         }
+        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(context));
         (self.out, self.written_bytes) = (Vec::new(), 0);
-        self.stream.flush().await.ok()
+        Poll::Ready(flushed.ok())
     }
 
     /// Sends the queued frames and a close frame, unless the client does not read.
