@@ -121,6 +121,7 @@ nav:
           - reference/typescript/index.md
           - reference/typescript/testing.md
           - reference/typescript/outbox.md
+          - reference/typescript/conversation.md
       - Interfaces:
           - reference/commands.md
           - reference/http.md

@@ -1,4 +1,4 @@
-//! The documents about single jobs of a queue, from log format 5 on (`docs/jobs.md`).
+//! The documents about single jobs of a queue, from log format 5 on (`docs/work-reference.md`).
 //!
 //! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
 

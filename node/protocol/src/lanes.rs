@@ -1,4 +1,4 @@
-//! The documents about the lanes of a group (`docs/lanes.md`).
+//! The documents about the lanes of a group (`docs/work-reference.md`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Single jobs of a queue: enqueue them, read their records, wait for them, retry and cancel them (`docs/jobs.md`).
+//! Single jobs of a queue: enqueue them, read their records, wait for them, retry and cancel them (`docs/work-reference.md`).
 
 mod enqueue;
 mod older;
