@@ -206,14 +206,21 @@ fn full_disks_drop_other_results_before_those_that_a_parent_needs() {
         "STEP q 0",
         &format!(" --join j --with 6\n{}", "\nENQUEUE q 1\nx".repeat(6)),
     );
-    conn.ask("ENQUEUE q 1 --id other --priority -1\nx");
+    let mut others = 0..50;
+    for other in others.clone() {
+        conn.ask(&format!("ENQUEUE q 1 --id other-{other} --priority -1\nx"));
+    }
     while conn.ask(&format!("PUB backlog {text}")).starts_with("OK ") {}
     for _ in 0..6 {
         answer("DONE q 300000", &format!("\n{text}"));
     }
     answer("STEP q 0", " --wait w\n");
-    answer("DONE q 300000", &format!("\n{text}"));
-    assert!(conn.ask("JOB q other").contains("the disk was full"));
+    // The node keeps a result for which it still finds room, so the first one need not be dropped.
+    assert!(others.any(|other| {
+        answer("DONE q 300000", &format!("\n{text}"));
+        let job = conn.ask(&format!("JOB q other-{other}"));
+        job.contains("the disk was full")
+    }));
     assert!(
         conn.ask("CHILDREN q --id parent --join j --from 5")
             .contains(&text)
