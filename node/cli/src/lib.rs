@@ -16,6 +16,7 @@ mod clean;
 mod cli;
 mod clock;
 mod completions;
+mod declaration;
 mod dm;
 mod end;
 pub mod exit;

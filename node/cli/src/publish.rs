@@ -26,7 +26,9 @@ use self::{
     options::{Source, check_text},
     report::Report,
 };
-use crate::{end::Interrupt, exit::Interrupted, output::warn, progress::Progress, queues, runtime, topic};
+use crate::{
+    declaration, end::Interrupt, exit::Interrupted, output::warn, progress::Progress, runtime, topic,
+};
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let options = &mut options.clone();
@@ -34,7 +36,7 @@ pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let (source, nodes) = (options.source()?, options.nodes.resolve()?);
     let declaration = options
         .queue
-        .then(|| queues::changes(&options.topic, GroupChanges::default(), None))
+        .then(|| declaration::changes(&options.topic, GroupChanges::default(), None))
         .transpose()?;
     let is_single = source != Source::Lines;
     let prints_lines = options.verbose || (is_single && !options.result.wait_result);
@@ -42,7 +44,7 @@ pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let published = runtime::block_on(async {
         if let Some(changes) = declaration {
             let queue = topic::client(nodes.clone()).queue(&options.topic);
-            queues::declare(&queue.settings(changes).deadline(options.timeout)).await?;
+            declaration::declare(&queue.settings(changes).deadline(options.timeout)).await?;
         }
         match source {
             Source::Lines => publish_lines(options, nodes, &mut report).await,

@@ -4,13 +4,13 @@ mod action;
 mod removal;
 mod texts;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use wiber_client::{Client, GroupChanges, Queue, QueueChanges, QueueHandle};
-use wiber_protocol::{line::JobsCommand, pattern::Pattern};
+use wiber_client::{Client, GroupChanges, Queue, QueueHandle};
+use wiber_protocol::pattern::Pattern;
 
 use self::action::QueueAction;
 use crate::{
+    declaration::{changes, declare},
     exit::{UsageError, one_line, usage},
     exit_codes,
     format::{escaped, zoned_time},
@@ -137,31 +137,6 @@ pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
             _ => list(options, &client).await,
         }
     })
-}
-
-/// Returns the checked settings of a declaration.
-pub(crate) fn changes(
-    name: &str,
-    group: GroupChanges,
-    keep_done_ms: Option<u64>,
-) -> Result<QueueChanges, UsageError> {
-    let mut changes = QueueChanges::default();
-    (changes.group, changes.keep_done_ms) = (group, keep_done_ms);
-    let command = JobsCommand::Queue {
-        name: name.to_owned(),
-        changes: changes.clone(),
-    };
-    command.check().map_err(|error| usage(topic::in_words(error)))?;
-    Ok(changes)
-}
-
-/// Declares a queue, and prints its notice.
-pub(crate) async fn declare(queue: &QueueHandle) -> anyhow::Result<Queue> {
-    let queue = queue.declare().await.context("cannot declare the queue")?;
-    if let Some(notice) = &queue.notice {
-        warn(notice);
-    }
-    Ok(queue)
 }
 
 async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {

@@ -18,13 +18,14 @@ use wiber_client::{
 use wiber_protocol::{config::NodeSpec, line::check_key, work::stored_error};
 
 use crate::{
+    declaration,
     end::End,
     exit::{Interrupted, usage},
     groups::settings::SettingsOptions,
     job::{Failure, JobCommand, TRY_LATER, check_program},
     nodes::NodesOptions,
     output::warn,
-    queues, runtime,
+    runtime,
     settings::span_or_zero,
     sub::ConnectionReport,
     topic, when,
@@ -122,7 +123,7 @@ pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
         (Some(group), _) => Source::Group(group, settings.setup().map_err(usage)?),
         (None, None | Some(SubscribeStart::Beginning)) => {
             let of_group = settings.changes().map_err(usage)?;
-            Source::Queue(queues::changes(&options.topic, of_group, options.keep_done)?)
+            Source::Queue(declaration::changes(&options.topic, of_group, options.keep_done)?)
         }
         (None, Some(_)) => bail!(usage(
             "a queue starts with its oldest job; --new, --offset and --since need --group"

@@ -18,10 +18,10 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use wiber_api::service::ServiceError;
 use wiber_client::{Holding, Meter, Need, Room};
 
 use super::{Connections, Waiting};
-use crate::request::ApiError;
 
 /// A connection receives no further record while this much waits for its client.
 const AHEAD_BYTES: usize = 2 << 20;
@@ -120,7 +120,7 @@ impl Connection {
     }
 
     /// Takes a place among the waiting clients, or returns the refusal.
-    pub(crate) fn wait_for(self: &Arc<Self>, kind: Waiting) -> Result<Place, ApiError> {
+    pub(crate) fn wait_for(self: &Arc<Self>, kind: Waiting) -> Result<Place, ServiceError> {
         let permits = self.all.places.take(kind)?;
         self.state.lock().places += 1;
         Ok(Place {

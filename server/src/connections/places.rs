@@ -5,11 +5,9 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use axum::http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
-
-use crate::request::ApiError;
 
 /// The limit for each kind whose clients take memory or processor time outside the budget.
 const MAX_COSTLY: usize = 512;
@@ -96,13 +94,13 @@ impl Places {
         self.all.take()
     }
 
-    pub(super) fn take(&self, kind: Waiting) -> Result<[OwnedSemaphorePermit; 2], ApiError> {
+    pub(super) fn take(&self, kind: Waiting) -> Result<[OwnedSemaphorePermit; 2], ServiceError> {
         let of_kind = &self.by_kind[kind as usize];
         let refusal = |what: &str, Pool(limit, _): &Pool| {
             self.refused.fetch_add(1, Relaxed);
             let detail =
                 format!("Too many {what}: {limit} are open. Try again later, or use another gateway.");
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+            ServiceError::Unavailable(detail)
         };
         let all = "event streams, WebSockets, waiting pulls and downloads";
         Ok([

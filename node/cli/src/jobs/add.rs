@@ -16,6 +16,7 @@ use wiber_protocol::line::check_headers;
 
 use super::{queue::QueueName, wait::print_results};
 use crate::{
+    declaration,
     end::Interrupt,
     exit::{Interrupted, UsageError, one_line, usage},
     format::print_json,
@@ -25,7 +26,6 @@ use crate::{
         options::{header, read_whole},
         timeout,
     },
-    queues,
     settings::span_or_zero,
     topic, when,
 };
@@ -90,7 +90,7 @@ pub(super) struct AddOptions {
 
 impl AddOptions {
     pub(super) fn check(&self) -> Result<(), UsageError> {
-        queues::changes(&self.queue.name, GroupChanges::default(), None)?;
+        declaration::changes(&self.queue.name, GroupChanges::default(), None)?;
         let checked = check_headers(&self.headers)
             .and(self.of_message().check(None))
             .and(self.of_job().check());

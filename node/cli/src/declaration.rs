@@ -1,0 +1,36 @@
+//! Declares a queue, for the commands that create or change one.
+
+use anyhow::Context as _;
+use wiber_client::{GroupChanges, Queue, QueueChanges, QueueHandle};
+use wiber_protocol::line::JobsCommand;
+
+use crate::{
+    exit::{UsageError, usage},
+    output::warn,
+    topic,
+};
+
+/// Returns the checked settings of a declaration.
+pub(crate) fn changes(
+    name: &str,
+    group: GroupChanges,
+    keep_done_ms: Option<u64>,
+) -> Result<QueueChanges, UsageError> {
+    let mut changes = QueueChanges::default();
+    (changes.group, changes.keep_done_ms) = (group, keep_done_ms);
+    let command = JobsCommand::Queue {
+        name: name.to_owned(),
+        changes: changes.clone(),
+    };
+    command.check().map_err(|error| usage(topic::in_words(error)))?;
+    Ok(changes)
+}
+
+/// Declares a queue, and prints its notice.
+pub(crate) async fn declare(queue: &QueueHandle) -> anyhow::Result<Queue> {
+    let queue = queue.declare().await.context("cannot declare the queue")?;
+    if let Some(notice) = &queue.notice {
+        warn(notice);
+    }
+    Ok(queue)
+}
