@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, type JobOptions, type Message, Queue, use } from "wiber";
 import { temporaryCluster } from "wiber/testing";
-import { logged } from "./support.mjs";
+import { isOlder, logged } from "./support.mjs";
 
 const cluster = await temporaryCluster();
 after(() => cluster.stop());
@@ -28,7 +28,7 @@ test("enqueue calls overridden methods, and the middleware surrounds the commit 
   assert.deepEqual(calls, ["batch", "acme", false, "batch", "acme", true]);
 });
 
-test("a task's enqueue keeps its data from an overridden message", async () => {
+test("a task's enqueue keeps its data from an overridden message", { skip: isOlder }, async () => {
   class Wrapping extends Queue {
     override message(data: unknown, options?: JobOptions) {
       return super.message({ data }, options);
