@@ -49,7 +49,7 @@ export default defineConfig({
     { name: 'browser', testDir: 'tests' },
     { name: 'readme', testDir: 'readme' },
     { name: 'leptos', testDir: 'leptos' },
-    { name: 'cost', testDir: 'cost', fullyParallel: false },
+    { name: 'page-bench', testDir: 'bench', fullyParallel: false },
     { name: 'live', ...live },
     { name: 'live-trials', ...live, testMatch: ['*.spec.ts', '*.trial.ts'] },
     { name: 'live-bench', ...live, testMatch: '*.bench.ts' },

@@ -1,5 +1,5 @@
 # Publishes Wiber when a tag such as v0.4.0 is pushed. Started by hand, it builds and tries everything, and publishes nothing.
-# The logic is in ./dev and config/package/release. docs/internals/releasing.md says what to set up first.
+# The logic is in ./dev and node/package/release. docs/internals/releasing.md says what to set up first.
 name: release
 
 on:
@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - if: github.event_name == 'push'
-        run: config/package/release check "$GITHUB_REF_NAME"
+        run: node/package/release check "$GITHUB_REF_NAME"
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
       - uses: actions/setup-node@v6
@@ -34,7 +34,7 @@ jobs:
         with: { init-shell: none }
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
       - run: ./dev package
-      - run: config/package/release bundle
+      - run: node/package/release bundle
       - uses: actions/upload-artifact@v6
         with:
           name: bundle-${{ matrix.runner }}
@@ -65,21 +65,21 @@ jobs:
         with: { node-version: "^24.5" }
       - uses: actions/download-artifact@v7
         with: { pattern: bundle-*, path: target/bundles, merge-multiple: true }
-      - run: pip install -r config/package/requirements.txt
-      - run: config/package/release gather
-      - run: config/package/release image
-      - run: config/package/release check-npm
+      - run: pip install -r node/package/requirements.txt
+      - run: node/package/release gather
+      - run: node/package/release image
+      - run: node/package/release check-npm
       - if: github.event_name == 'push'
-        run: config/package/release upload-npm
+        run: node/package/release upload-npm
       - if: github.event_name == 'push'
-        run: config/package/release upload-pypi
+        run: node/package/release upload-pypi
         env:
           TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
       - if: github.event_name == 'push'
         run: |
           buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
-          config/package/release upload-image "ghcr.io/$GITHUB_REPOSITORY"
-          config/package/release upload-github
+          node/package/release upload-image "ghcr.io/$GITHUB_REPOSITORY"
+          node/package/release upload-github
         env:
           GH_TOKEN: ${{ github.token }}
 

@@ -43,7 +43,7 @@ package() {
 make_packages() {
   rm -rf node/sdk/typescript/dist
   if has npm; then node/sdk/node_modules/.bin/tsc --project node/sdk/typescript || return; fi
-  config/package/build
+  node/package/build
 }
 
 # try_packages [FURTHER-TESTS]
@@ -66,7 +66,7 @@ docs() {
 
 make_site() {
   step site "Building the manual's site, and checking its links" \
-    "$site_tools/bin/python" -B config/site/build.py "$binaries" target/site
+    "$site_tools/bin/python" -B docs/site/build.py "$binaries" target/site
 }
 
 pictures() {

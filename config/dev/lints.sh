@@ -15,7 +15,7 @@ test_lints() {
     step typescript "Building the TypeScript library" build_typescript
     step libraries-lint "Lints and types of the Python and TypeScript libraries" check_libraries
     step python-lint "Lints and types of the other tests in Python" \
-      check_python end2end/{machines,moving,growth,nats/sequences,nats/nats-server} node/broker/src/cron
+      check_python end2end/{machines,backups,bench/growth,nats/sequences,nats/nats-server} node/broker/src/cron
   fi
   step clippy "Lints, native" clippy
   step clippy-wasm "Lints, wasm" clippy -p wiber-frontend --target wasm32-unknown-unknown
@@ -73,17 +73,17 @@ check_client_dependencies() {
 }
 
 check_libraries() {
-  ruff check --no-cache node/sdk config/package end2end/installed &&
-    ruff format --no-cache --check node/sdk config/package end2end/installed &&
+  ruff check --no-cache node/sdk node/package end2end/installed &&
+    ruff format --no-cache --check node/sdk node/package end2end/installed &&
     mypy --strict --cache-dir target/mypy --python-version 3.10 node/sdk/python/wiber &&
-    MYPYPATH=node/sdk/python mypy --strict --cache-dir target/mypy node/sdk/tests config/package/*.py end2end/installed/*.py &&
+    MYPYPATH=node/sdk/python mypy --strict --cache-dir target/mypy node/sdk/tests node/package/*.py end2end/installed/*.py &&
     (cd node/sdk && biome ci --error-on-warnings && tsc)
 }
 
 check_site() {
-  ruff check --no-cache config/site && ruff format --no-cache --check config/site &&
-    mypy --strict --cache-dir target/mypy-site --python-executable "$site_tools/bin/python" config/site/*.py &&
-    pytest --quiet -p no:cacheprovider config/site
+  ruff check --no-cache docs/site && ruff format --no-cache --check docs/site &&
+    mypy --strict --cache-dir target/mypy-site --python-executable "$site_tools/bin/python" docs/site/*.py &&
+    pytest --quiet -p no:cacheprovider docs/site
 }
 
 check_python() {

@@ -72,7 +72,7 @@ test_wasm() {
 test_packages() {
   need_chromium
   need_packages
-  try_packages config/package
+  try_packages node/package
   test_installed archive ip
   test_installed deb dpkg
   test_installed container buildah
@@ -209,7 +209,7 @@ backups_and_moves() {
   local home=$tools/minio-$minio_version minio=""
   if has micromamba; then need_conda minio "$home" "minio-server=$minio_version"; fi
   [ ! -x "$home/bin/minio" ] || minio=$home/bin/minio
-  "$nats_tools/python" -B end2end/moving "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
+  "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
 }
 
 # test_installed WAY PROGRAM [ARGS]: installs Wiber in this way, which needs the program, and uses it.

@@ -275,13 +275,13 @@ need_venv() {
 install_venv() { python3 -m venv --clear "$venv" && "$venv/bin/pip" install --quiet "$@" && touch "$venv/installed"; }
 
 need_package_tools() {
-  need_venv package -r config/package/requirements.txt --no-compile
+  need_venv package -r node/package/requirements.txt --no-compile
   package_tools=$venv
 }
 
 need_site_tools() {
-  need_npm node/sdk config/site
-  need_venv site -r config/site/requirements.txt --no-compile
+  need_npm node/sdk docs/site
+  need_venv site -r docs/site/requirements.txt --no-compile
   site_tools=$venv
 }
 

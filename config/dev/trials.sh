@@ -11,7 +11,7 @@ trials() {
   build_release
   need_nats_server
   step nats "Comparing 300 sequences of calls with nats-server" compare_with_nats --seeds 0..300
-  step moving "Backups, moves from nats-server and large messages (20 GB of disk)" backups_and_moves --trials --gigabytes 5
+  step backups "Backups, moves from nats-server and large messages (20 GB of disk)" backups_and_moves --trials --gigabytes 5
   need_npm
   WIBER_ROUNDS=5 step live "Sockets and users through kills, and beside a user who floods" playwright_project live-trials
   need_library_tools

@@ -1,4 +1,4 @@
-"""Tests the ways in and out with real processes: continuous backups, moves from nats-server, and large messages."""
+"""Tests backups, restores and imports with real processes, also from nats-server and with large messages."""
 
 import argparse
 import os
@@ -24,7 +24,7 @@ from servers import Lab
 
 Test = Callable[[Lab, float], None]
 
-parser = argparse.ArgumentParser(prog="moving", description=__doc__)
+parser = argparse.ArgumentParser(prog="backups", description=__doc__)
 parser.add_argument("programs", type=Path, help="the folder with wiber and wiber-node")
 parser.add_argument("only", nargs="?", default="", help="run the tests whose names contain this")
 parser.add_argument("--nats-server", required=True, metavar="PATH")
@@ -44,7 +44,7 @@ def passes(test: Test, size: float = 0) -> bool:
     if options.only not in test.__name__:
         return True
     began = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="wiber-moving-") as folder, ExitStack() as ends:
+    with tempfile.TemporaryDirectory(prefix="wiber-backups-") as folder, ExitStack() as ends:
         try:
             test(Lab(options.programs, options.nats_server, options.minio, Path(folder), ends, {}, ports), size)
         except Exception:  # noqa: BLE001
