@@ -1,5 +1,5 @@
 //! Deliberate bugs. A simulation turns on one at a time, to test whether its checks find the bug
-//! (`docs/simulation.md`).
+//! (`docs/internals/simulation.md`).
 //!
 //! Without the feature `mutants`, no bug can be turned on, and calls of `is_broken` cost nothing.
 
@@ -8,9 +8,28 @@ use crate::Invariant;
 /// Whether the state checks its own consistency while it works. The build of `./dev run` and of the tests does.
 pub(crate) const CHECKS_ITSELF: bool = cfg!(any(test, feature = "mutants"));
 
-/// A deliberate bug that breaks one guarantee. The simulated disk has more such bugs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
+/// Declares [`Mutant`], and lists its variants with their comments for the simulator's `--help`.
+macro_rules! mutants {
+    ($($(#[doc = $line:literal])+ $name:ident,)+) => {
+        /// A deliberate bug that breaks one guarantee.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Mutant {
+            $($(#[doc = $line])+ $name,)+
+            /// Violates the given invariant: applying an entry skips one of the updates that maintain it.
+            Breaks(Invariant),
+        }
+
+        /// Every mutant except [`Mutant::Breaks`], with its description.
+        #[cfg(feature = "mutants")]
+        pub const DESCRIBED: &[(Mutant, &str)] = &[$((Mutant::$name, concat!($($line),+)),)+];
+    };
+}
+
+mutants! {
+    /// The simulated disk skips syncs of log entries and reports success.
+    NoFsyncBeforeAck,
+    /// The simulated disk skips syncs of votes and reports success.
+    VoteNotSynced,
     /// The leader counts an entry as stored on a follower as soon as the entry is sent.
     AckBeforeQuorum,
     /// Messages are not checked for duplicates, even if the publisher has chosen their ids.
@@ -44,10 +63,13 @@ pub enum Mutant {
     NoRoomToConsume,
     /// On a full disk, the leader stops advancing the replicated clock, so the rate limits, retries and deadlines of
     /// queues stall.
+    /// Only `--full-queue` detects this.
     FullDiskStopsClock,
     /// If the disk is too full to store a job's result, the job does not end until space is freed.
+    /// Only `--full-queue` detects this.
     ResultWaitsForRoom,
     /// Cleaning does not refill the disk reserve after workers have used it up.
+    /// Only `--full-queue` detects this.
     StarvedQueueIgnored,
     /// A node stays in service although its disk hangs.
     HungDiskUnnoticed,
@@ -79,6 +101,7 @@ pub enum Mutant {
     /// A leader keeps deleted entries on its disk until a slow follower has received them.
     SlowFollowerHoldsPurge,
     /// Nodes work together without comparing their committed logs.
+    /// Only `--restored` detects this.
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.
     GapsNotInCheckpoint,
@@ -89,6 +112,7 @@ pub enum Mutant {
     /// A record that is read without the rest of its log entry is not compared with its checksum.
     LocatedRecordUnchecked,
     /// No disk space is reserved for the records that cleaning must copy.
+    /// Only `--filling` detects this.
     NoRoomToClean,
     /// An erasure does not start a new log file, so the deleted records stay on disk in the current file.
     EraseKeepsFile,
@@ -259,8 +283,6 @@ pub enum Mutant {
     AwaitedResultGoesFirst,
     /// A dead job frees its key in spite of `on_exhausted: hold`.
     DeadJobFreesKey,
-    /// Violates the given invariant: applying an entry skips one of the updates that maintain it.
-    Breaks(Invariant),
 }
 
 #[cfg(any(test, feature = "mutants"))]

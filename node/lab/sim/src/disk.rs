@@ -7,11 +7,11 @@ use std::{
 };
 
 use wiber_memory_disk::{DiskOp, MemoryDisk};
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{Disk, DiskFile, DiskSize};
 
 use crate::{
     count::Count,
-    mutants::Broken,
     process::{Death, SimProcess},
     say,
     world::World,
@@ -128,8 +128,8 @@ impl SimFile {
     fn is_skipped(&self) -> bool {
         let is_entries = self.path.extension().is_some_and(|extension| extension == "seg");
         let is_vote = self.path.file_name().is_some_and(|name| name == "vote");
-        (is_entries && self.disk.world.is_broken(Broken::NoFsyncBeforeAck))
-            || (is_vote && self.disk.world.is_broken(Broken::VoteNotSynced))
+        (is_entries && mutant::is_broken(Mutant::NoFsyncBeforeAck))
+            || (is_vote && mutant::is_broken(Mutant::VoteNotSynced))
     }
 }
 

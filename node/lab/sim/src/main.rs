@@ -10,9 +10,9 @@ use clap::Parser;
 use parking_lot::Mutex;
 use wiber_sim::{
     count::{Count, Counters},
-    mutants::Broken,
     run::{self, OPERATIONS, Outcome, Plan, catch_panics},
 };
+use wiber_state::mutant::Mutant;
 
 /// A run with at least this many seeds must show every kind of fault and check. Fewer seeds may miss a rare kind by
 /// chance.
@@ -49,9 +49,9 @@ struct Args {
     /// Let each pair of the features of jobs meet, instead of the other workloads
     #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue", "steps", "restore_queue"])]
     pairs: bool,
-    /// Break this guarantee on purpose, to see that a check fails
-    #[arg(long, value_enum)]
-    broken: Option<Broken>,
+    /// Break this guarantee on purpose, to see that a check fails. Some mutants show only in a scenario, or in a test of their own
+    #[arg(long, value_parser = wiber_sim::mutants::parser())]
+    broken: Option<Mutant>,
     /// Number of threads [default: the number of processors]
     #[arg(long)]
     jobs: Option<usize>,

@@ -12,7 +12,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::config::{NetworkKind, Retention};
-use wiber_state::{WindowLimits, mutant};
+use wiber_state::{
+    WindowLimits,
+    mutant::{self, Mutant},
+};
 
 use crate::{
     cleaning,
@@ -22,7 +25,6 @@ use crate::{
     dice::Dice,
     faults::Faults,
     filling, firewall, full_disk, full_queue, full_work_queue, fuzz, hung_disk,
-    mutants::{self, Broken},
     network::Noise,
     process, restore_queue, restored, say,
     settings::{Nats, Settings, Sweeps},
@@ -44,7 +46,7 @@ const FORMING: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub seed: u64,
-    pub broken: Option<Broken>,
+    pub broken: Option<Mutant>,
     /// Whether to keep the text of the trace, with the nodes' log messages.
     pub is_kept: bool,
 }
@@ -235,7 +237,7 @@ pub fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
 }
 
 fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
-    mutants::switch(plan.broken);
+    mutant::break_promise(plan.broken);
     PANIC.with_borrow_mut(Option::take);
     IS_RUNNING.set(true);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -269,7 +271,7 @@ fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> O
     }
     drop(runtime);
     IS_RUNNING.set(false);
-    mutants::switch(None);
+    mutant::break_promise(None);
     let (trace_hash, trace_lines, trace) = world.trace();
     let counters = Counters::default();
     counters.merge(world.counters());
@@ -415,8 +417,8 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     }
     let hanging = Dice::new(world.seed(), "hung disk", 0);
     if hanging.permille(100)
-        || world.is_broken(Broken::HungDiskUnnoticed)
-        || world.is_broken(Broken::HungLeaderStays)
+        || mutant::is_broken(Mutant::HungDiskUnnoticed)
+        || mutant::is_broken(Mutant::HungLeaderStays)
     {
         hung_disk::run(cluster, clients, &hanging).await;
     }

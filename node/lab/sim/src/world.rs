@@ -9,10 +9,11 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
+use wiber_state::mutant::Mutant;
 
 use crate::{
     count::{Count, Counters},
-    mutants::Broken,
+    mutants,
     settings::Settings,
     world::oracle::Oracle,
 };
@@ -24,7 +25,6 @@ pub struct World(Arc<Inner>);
 struct Inner {
     seed: u64,
     start: Instant,
-    broken: Option<Broken>,
     settings: Settings,
     counters: Counters,
     oracle: Oracle,
@@ -45,19 +45,18 @@ struct Trace {
 
 impl World {
     /// Creates the state of a simulation. Must be called inside the simulation's Tokio runtime.
-    pub(crate) fn new(mut settings: Settings, seed: u64, broken: Option<Broken>, is_kept: bool) -> Self {
+    pub(crate) fn new(mut settings: Settings, seed: u64, broken: Option<Mutant>, is_kept: bool) -> Self {
         let trace = Trace {
             text: is_kept.then(String::new),
             ..Trace::default()
         };
         if let Some(broken) = broken {
-            broken.expose(&mut settings);
+            mutants::expose(broken, &mut settings);
         }
         Self(Arc::new(Inner {
             settings,
             seed,
             start: Instant::now(),
-            broken,
             counters: Counters::default(),
             oracle: Oracle::default(),
             trace: Mutex::new(trace),
@@ -77,10 +76,6 @@ impl World {
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.0.settings
-    }
-
-    pub fn is_broken(&self, promise: Broken) -> bool {
-        self.0.broken == Some(promise)
     }
 
     /// Returns the simulated microseconds since the start of the simulation.

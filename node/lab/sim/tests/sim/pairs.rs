@@ -3,9 +3,9 @@
 use wiber_sim::{
     count::Count,
     feature::SEEDS_FOR_ALL_PAIRS,
-    mutants::Broken,
     run::{Plan, catch_panics, pairs},
 };
+use wiber_state::mutant::Mutant;
 
 use crate::mutants::is_detected_by;
 
@@ -26,27 +26,27 @@ fn all_pairs_meet_and_hold_through_faults() {
 }
 
 mod mutants {
-    use super::{Broken, is_detected_by, pairs};
+    use super::{Mutant, is_detected_by, pairs};
 
     #[test]
     fn cancelled_job_not_extended_is_detected() {
         is_detected_by(
             pairs,
-            Broken::CancelledJobNotExtended,
+            Mutant::CancelledJobNotExtended,
             "beside another of its unique name",
         );
     }
 
     #[test]
     fn late_extension_ignored_is_detected() {
-        is_detected_by(pairs, Broken::LateExtensionIgnored, "beyond max_running");
+        is_detected_by(pairs, Mutant::LateExtensionIgnored, "beyond max_running");
     }
 
     #[test]
     fn excused_retry_expires_is_detected() {
         is_detected_by(
             pairs,
-            Broken::ExcusedRetryExpires,
+            Mutant::ExcusedRetryExpires,
             "the receipt of a running job is refused",
         );
     }
@@ -55,7 +55,7 @@ mod mutants {
     fn order_traps_children_is_detected() {
         is_detected_by(
             pairs,
-            Broken::OrderTrapsChildren,
+            Mutant::OrderTrapsChildren,
             "a parent and its child wait for each other",
         );
     }
@@ -64,7 +64,7 @@ mod mutants {
     fn sleeper_keeps_key_is_detected() {
         is_detected_by(
             pairs,
-            Broken::SleeperKeepsKey,
+            Mutant::SleeperKeepsKey,
             "a parent and its child wait for each other",
         );
     }
@@ -73,7 +73,7 @@ mod mutants {
     fn failed_join_stays_closed_is_detected() {
         is_detected_by(
             pairs,
-            Broken::FailedJoinStaysClosed,
+            Mutant::FailedJoinStaysClosed,
             "leaves the join of the error complete",
         );
     }
@@ -82,21 +82,21 @@ mod mutants {
     fn missing_result_not_renewed_is_detected() {
         is_detected_by(
             pairs,
-            Broken::MissingResultNotRenewed,
+            Mutant::MissingResultNotRenewed,
             "a child without a result does not run again",
         );
     }
 
     #[test]
     fn step_successor_dropped_is_detected() {
-        is_detected_by(pairs, Broken::StepSuccessorDropped, "own unique name is dropped");
+        is_detected_by(pairs, Mutant::StepSuccessorDropped, "own unique name is dropped");
     }
 
     #[test]
     fn child_keeps_no_result_is_detected() {
         is_detected_by(
             pairs,
-            Broken::ChildKeepsNoResult,
+            Mutant::ChildKeepsNoResult,
             "a join shows other ends or results",
         );
     }
@@ -105,40 +105,40 @@ mod mutants {
     fn parked_job_loses_name_is_detected() {
         is_detected_by(
             pairs,
-            Broken::ParkedJobLosesName,
+            Mutant::ParkedJobLosesName,
             "a held key and a unique name wait for each other",
         );
     }
 
     #[test]
     fn sleep_before_cleanup_is_detected() {
-        is_detected_by(pairs, Broken::SleepBeforeCleanup, "sleeps while its handler runs");
+        is_detected_by(pairs, Mutant::SleepBeforeCleanup, "sleeps while its handler runs");
     }
 
     #[test]
     fn retry_covers_one_join_is_detected() {
-        is_detected_by(pairs, Broken::RetryCoversOneJoin, "needs a second retry");
+        is_detected_by(pairs, Mutant::RetryCoversOneJoin, "needs a second retry");
     }
 
     #[test]
     fn child_displaces_parent_is_detected() {
         is_detected_by(
             pairs,
-            Broken::ChildDisplacesParent,
+            Mutant::ChildDisplacesParent,
             "children displace their parent",
         );
     }
 
     #[test]
     fn join_ends_late_is_detected() {
-        is_detected_by(pairs, Broken::JoinEndsLate, "a join ends after its last child");
+        is_detected_by(pairs, Mutant::JoinEndsLate, "a join ends after its last child");
     }
 
     #[test]
     fn awaited_result_goes_first_is_detected() {
         is_detected_by(
             pairs,
-            Broken::AwaitedResultGoesFirst,
+            Mutant::AwaitedResultGoesFirst,
             "before other results have made way",
         );
     }
@@ -147,7 +147,7 @@ mod mutants {
     fn dead_job_frees_key_is_detected() {
         is_detected_by(
             pairs,
-            Broken::DeadJobFreesKey,
+            Mutant::DeadJobFreesKey,
             "although a dead job holds its key",
         );
     }
@@ -156,23 +156,23 @@ mod mutants {
     fn successor_not_held_is_detected() {
         is_detected_by(
             pairs,
-            Broken::SuccessorNotHeld,
+            Mutant::SuccessorNotHeld,
             "beside another of its unique name",
         );
     }
 
     #[test]
     fn key_not_locked_is_detected() {
-        is_detected_by(pairs, Broken::KeyNotLocked, "out of its key's order");
+        is_detected_by(pairs, Mutant::KeyNotLocked, "out of its key's order");
     }
 
     #[test]
     fn priority_ignored_is_detected() {
-        is_detected_by(pairs, Broken::PriorityIgnored, "before a more urgent one");
+        is_detected_by(pairs, Mutant::PriorityIgnored, "before a more urgent one");
     }
 
     #[test]
     fn rate_in_fixed_windows_is_detected() {
-        is_detected_by(pairs, Broken::RateInFixedWindows, "beyond its rate");
+        is_detected_by(pairs, Mutant::RateInFixedWindows, "beyond its rate");
     }
 }

@@ -1,13 +1,11 @@
 //! Brings a queue back from a backup under faults, and tests that the right check detects each mutant of a restore.
 
-use wiber_sim::{
-    mutants::Broken,
-    run::{Plan, catch_panics, restore_queue},
-};
+use wiber_sim::run::{Plan, catch_panics, restore_queue};
+use wiber_state::mutant::Mutant;
 
 const SEEDS: u64 = 3;
 
-fn failure(seed: u64, broken: Option<Broken>) -> Option<String> {
+fn failure(seed: u64, broken: Option<Mutant>) -> Option<String> {
     catch_panics();
     restore_queue(Plan {
         seed,
@@ -31,11 +29,11 @@ fn a_queue_comes_back_whole_or_not_at_all() {
 #[test]
 fn the_mutants_of_a_restore_are_detected() {
     for (broken, words) in [
-        (Broken::RestoreNotFenced, "a restore is refused"),
-        (Broken::RestoreDropsNotes, "differs from its backup"),
-        (Broken::RestoreDropsPending, "differs from its backup"),
-        (Broken::AbortedRestoreStays, "an abandoned restore has left"),
-        (Broken::RestoresNotInCheckpoint, "breaks an invariant"),
+        (Mutant::RestoreNotFenced, "a restore is refused"),
+        (Mutant::RestoreDropsNotes, "differs from its backup"),
+        (Mutant::RestoreDropsPending, "differs from its backup"),
+        (Mutant::AbortedRestoreStays, "an abandoned restore has left"),
+        (Mutant::RestoresNotInCheckpoint, "breaks an invariant"),
     ] {
         let mut failures = (0..50).filter_map(|seed| failure(seed, Some(broken)));
         assert!(failures.any(|failure| failure.contains(words)), "{broken:?}");

@@ -12,6 +12,7 @@ use wiber_client::{
     Detailed, GroupOptions, JobHandle, JobSignal, NewJob, OnExhausted, Order, PublishError, QUEUE_GROUP,
     QueueChanges, Refusal, TopicAction, TopicChange, WorkError, WorkRefusal, WorkerInfo,
 };
+use wiber_state::mutant::{self, Mutant};
 
 use self::handler::{ACK_TIMEOUT_MS, Run, SIGNAL};
 use super::Program;
@@ -19,7 +20,6 @@ use crate::{
     clients::{Clients, TIMEOUT},
     cluster::Cluster,
     count::Count,
-    mutants::Broken,
     say,
     topic_names::FLOWS,
     world::oracle::{Need, Report},
@@ -205,7 +205,7 @@ impl Program {
     }
 
     async fn steer_flows(&self) {
-        let deletes = self.dice.permille(500) || self.world().is_broken(Broken::DeletedChildNotCounted);
+        let deletes = self.dice.permille(500) || mutant::is_broken(Mutant::DeletedChildNotCounted);
         while !self.clients.is_winding_down() {
             sleep(self.dice.pause(20, 300)).await;
             let (queue, verb) = (
