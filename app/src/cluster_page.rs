@@ -17,7 +17,7 @@ use crate::{
     cluster::{
         controls::ClusterControls,
         event_list::EventList,
-        facts::Facts,
+        facts::ClusterSignals,
         figure::{FigureAxis, how_to_read},
         members::Members,
         row::{NodeRow, coarse},
@@ -35,7 +35,7 @@ use crate::{
 #[component]
 pub fn ClusterPage() -> impl IntoView {
     let live = use_live();
-    let facts = Facts::of(live);
+    let facts = ClusterSignals::of(live);
     let unstarted = memo(move || is_unstarted(&live.nodes()));
     provide_context(OpenConversation::default());
     let query = use_query_map();
@@ -78,7 +78,7 @@ fn tour(on_tour: Memo<bool>) -> AnyView {
 }
 
 #[component]
-fn TheLog(facts: Facts) -> impl IntoView {
+fn TheLog(facts: ClusterSignals) -> impl IntoView {
     let live = use_live();
     let ids = memo(move || live.node_ids());
     view! {
@@ -108,7 +108,7 @@ fn TheLog(facts: Facts) -> impl IntoView {
 
 /// The headline, its explanation, and the buttons that start and stop the cluster.
 #[component]
-fn Lede(facts: Facts) -> impl IntoView {
+fn Lede(facts: ClusterSignals) -> impl IntoView {
     let headline = facts.headline;
     let commit_rate = memo(move || headline.with(|headline| headline.commit_rate.clone()));
     let explanation = memo(move || headline.with(|headline| headline.explanation.clone()));
@@ -176,7 +176,7 @@ fn trouble(href: String, text: String) -> AnyView {
 /// Why running nodes take no part in the cluster, and then the warnings of the live members: differences between the
 /// configuration and the committed membership, and full disks.
 #[component]
-fn Warnings(facts: Facts) -> impl IntoView {
+fn Warnings(facts: ClusterSignals) -> impl IntoView {
     let live = use_live();
     let warnings = memo(move || {
         let nodes = live.nodes();

@@ -113,7 +113,7 @@ fn unavailable_reason(live: Live) -> Option<String> {
 
 /// What a conversation knows of the messenger around it.
 #[derive(Clone, Copy)]
-pub struct Seat {
+pub struct MessengerContext {
     /// Tells two seats of one page apart.
     pub number: usize,
     pub person: StoredValue<String>,
@@ -147,7 +147,7 @@ pub async fn mark_read(topic: &str, person: &str, offset: u64) -> Result<(), Api
 #[component]
 pub fn OneConversation(
     convo: Memo<String>,
-    #[prop(optional)] seat: Option<Seat>,
+    #[prop(optional)] seat: Option<MessengerContext>,
     #[prop(optional)] by_itself: bool,
 ) -> impl IntoView {
     if use_context() == Some(UserRole::Look) {
@@ -189,7 +189,7 @@ pub fn OneConversation(
 #[derive(Clone, Copy)]
 struct Context {
     live: Live,
-    seat: Option<Seat>,
+    seat: Option<MessengerContext>,
     convo: StoredValue<String>,
     transcript: RwSignal<Transcript>,
     link: RwSignal<Link>,
@@ -212,7 +212,7 @@ fn Loaded(
     convo: String,
     history: Result<HistoryPage, ApiError>,
     by_itself: bool,
-    seat: Option<Seat>,
+    seat: Option<MessengerContext>,
 ) -> impl IntoView {
     let query = use_query_map();
     let named = query.with_untracked(|query| query.get("as"));

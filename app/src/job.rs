@@ -22,7 +22,7 @@ use wiber_api::bidi::isolated;
 
 use self::{
     actions::Actions,
-    headline::{Told, absent, tell},
+    headline::{HeadlineParts, absent, tell},
     state::{Address, Job},
 };
 use crate::{
@@ -79,7 +79,7 @@ fn page(job: Job) -> AnyView {
 }
 
 fn lede(job: Job, actions: Actions) -> AnyView {
-    let told: Memo<Told> = memo(move || {
+    let told: Memo<HeadlineParts> = memo(move || {
         if job.is_stored.get() {
             tell(
                 &job.address.read().queue,

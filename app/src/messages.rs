@@ -15,7 +15,7 @@ use self::{
     name_form::name_form,
 };
 use crate::{
-    cluster::{badge::node_badge, controls::ClusterControls, facts::Facts},
+    cluster::{badge::node_badge, controls::ClusterControls, facts::ClusterSignals},
     live::use_live,
     reactive::{each_name, memo},
     ui::{controls::text, parts::link},
@@ -24,7 +24,7 @@ use crate::{
 #[component]
 pub fn MessagesPage() -> impl IntoView {
     let (live, search) = (use_live(), use_location().search);
-    let (facts, remembered) = (Facts::of(live), RwSignal::new(None::<String>));
+    let (facts, remembered) = (ClusterSignals::of(live), RwSignal::new(None::<String>));
     let address = memo(move || Address::parse(&search.read(), remembered.read().as_deref()));
     let [first, second] = [0, 1].map(|number| Side { address, number });
     #[cfg(feature = "hydrate")]

@@ -18,7 +18,7 @@ use wiber_api::{
 
 use self::charts::Measure;
 use crate::{
-    cluster::{controls::NodeControls, facts::Facts, icons::state_icon},
+    cluster::{controls::NodeControls, facts::ClusterSignals, icons::state_icon},
     live::{Live, use_live},
     markup::{Markup, shown},
     reactive::{derived, each_name, memo},
@@ -38,7 +38,7 @@ struct Page {
     live: Live,
     id: Memo<String>,
     node: Memo<NodeView>,
-    facts: Facts,
+    facts: ClusterSignals,
     activity: Loaded<ActivityReport>,
 }
 
@@ -50,7 +50,7 @@ pub fn NodePage() -> impl IntoView {
         live,
         id,
         node: memo(move || live.node(&id.get())),
-        facts: Facts::of(live),
+        facts: ClusterSignals::of(live),
         activity: load(Refresh::Seconds(2), || "/api/activity".to_owned()),
     };
     // The node's name if it exists. The parts that depend on this list are created anew for another node.

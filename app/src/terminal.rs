@@ -17,7 +17,7 @@ use leptos_meta::Title;
 
 use self::settings::Settings;
 use crate::{
-    cluster::facts::Facts,
+    cluster::facts::ClusterSignals,
     live::use_live,
     reactive::{each_name, memo},
 };
@@ -48,7 +48,7 @@ pub fn terminal_of(id: String) -> AnyView {
 }
 
 fn terminals(title: &'static str, ids: Memo<Vec<String>>) -> AnyView {
-    let (settings, facts) = (Settings::from_url(), Facts::of(use_live()));
+    let (settings, facts) = (Settings::from_url(), ClusterSignals::of(use_live()));
     let is_full = memo(move || ids.read().contains(&settings.full.get()));
     Effect::new(move |_| {
         if is_full.get() {

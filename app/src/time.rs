@@ -35,7 +35,7 @@ use crate::{
 
 /// The data of the clock figure, which shows the offsets of all clocks on one scale.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Picture {
+pub struct ClockFigureData {
     pub clocks: Clocks,
     pub scale: Scale,
     /// The range in which the majority's clocks agree: its left and right end, in percent of the scale. `None` if
@@ -45,7 +45,7 @@ pub struct Picture {
     pub line: Option<(String, String)>,
 }
 
-impl Picture {
+impl ClockFigureData {
     /// Computes the figure for `nodes`. Keeps the scale of the previous figure, `before`, if it still fits.
     pub fn of(nodes: &[NodeView], before: Option<&Self>) -> Self {
         let clocks = Clocks::of(nodes);
@@ -66,7 +66,7 @@ impl Picture {
 /// repaint.
 #[derive(Clone, Copy)]
 pub struct TimeFacts {
-    pub picture: Memo<Picture>,
+    pub picture: Memo<ClockFigureData>,
     headline: Memo<Headline>,
     /// Names of the nodes that accept clock faults.
     pub allowing: Memo<Vec<String>>,
@@ -74,7 +74,7 @@ pub struct TimeFacts {
 
 impl TimeFacts {
     fn of(live: Live) -> Self {
-        let picture = Memo::new(move |before: Option<&Picture>| Picture::of(&live.nodes(), before));
+        let picture = Memo::new(move |before: Option<&ClockFigureData>| ClockFigureData::of(&live.nodes(), before));
         Self {
             picture,
             headline: memo(move || {

@@ -10,7 +10,7 @@ mod scenes;
 use leptos::{prelude::*, wasm_bindgen::JsCast, web_sys::HtmlElement};
 use leptos_router::hooks::{use_navigate, use_query_map};
 use progress::Progress;
-use scenes::{Scene, Step};
+use scenes::{Scene, AwaitedEvent};
 use wiber_api::role::UserRole;
 
 use crate::{
@@ -45,7 +45,7 @@ pub fn Tour() -> impl IntoView {
     let progress = Progress::follow(scene, conversation);
     #[cfg(feature = "hydrate")]
     mark_button(progress.step);
-    let is_done = memo(move || matches!(progress.step.get(), Step::Done(_)));
+    let is_done = memo(move || matches!(progress.step.get(), AwaitedEvent::Done(_)));
     #[cfg(feature = "hydrate")]
     focus::keep(is_done);
     let lesson = move || {
@@ -57,7 +57,7 @@ pub fn Tour() -> impl IntoView {
         {Scene::ALL.map(|listed| title(listed, scene, progress))}
         <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>
             <p class="tour-lesson">{lesson}</p>
-            <p class="tour-step" role="status" tabindex="-1">{derived(move || progress.step.with(Step::words))}</p>
+            <p class="tour-step" role="status" tabindex="-1">{derived(move || progress.step.with(AwaitedEvent::words))}</p>
             {move || (scene.get() == Scene::Recover && is_done.get()).then(|| further(progress, conversation))}
             <p class="tour-go">
                 {main_button(scene, progress.step, conversation)}
@@ -84,25 +84,25 @@ fn title(listed: Scene, open: Memo<Scene>, progress: Progress) -> AnyView {
 }
 
 /// The button that performs the step, and afterwards opens the next scene.
-fn main_button(scene: Memo<Scene>, step: Memo<Step>, conversation: OpenConversation) -> AnyView {
+fn main_button(scene: Memo<Scene>, step: Memo<AwaitedEvent>, conversation: OpenConversation) -> AnyView {
     let (may_publish, may_operate) = (may(UserRole::Publish), may(UserRole::Operate));
     let offer = derived(move || match step.get() {
-        Step::Done(_) if scene.get() == Scene::Recover => ("Finish", true),
-        Step::Done(_) => ("Next", true),
-        Step::Wait(_) => ("Waiting", false),
-        Step::Publish if !may_publish => ("Needs the role publish", false),
-        Step::Start | Step::Kill(_) if !may_operate => ("Needs the role operate", false),
+        AwaitedEvent::Done(_) if scene.get() == Scene::Recover => ("Finish", true),
+        AwaitedEvent::Done(_) => ("Next", true),
+        AwaitedEvent::Wait(_) => ("Waiting", false),
+        AwaitedEvent::Publish if !may_publish => ("Needs the role publish", false),
+        AwaitedEvent::Start | AwaitedEvent::Kill(_) if !may_operate => ("Needs the role operate", false),
         _ => ("Do it for me", true),
     });
     let navigate = use_navigate();
     let press = move |event: leptos::ev::MouseEvent| match step.get_untracked() {
         // A double click on "Next" must not kill a node.
         _ if event.detail() > 1 => {}
-        Step::Done(_) => {
+        AwaitedEvent::Done(_) => {
             navigate(&link_after(scene.get_untracked()), pages::in_place());
         }
         step => {
-            if step == Step::Publish {
+            if step == AwaitedEvent::Publish {
                 let is_first = scene.get_untracked() == Scene::Publish;
                 conversation.suggest(if is_first {
                     "Hello from the tour"
@@ -122,13 +122,13 @@ fn main_button(scene: Memo<Scene>, step: Memo<Step>, conversation: OpenConversat
     .into_any()
 }
 
-fn button_of(step: &Step) -> Option<HtmlElement> {
+fn button_of(step: &AwaitedEvent) -> Option<HtmlElement> {
     document().query_selector(&step.button()?).ok()??.dyn_into().ok()
 }
 
 /// Draws a ring around the button of the current step, and scrolls to it.
 #[cfg(feature = "hydrate")]
-fn mark_button(step: Memo<Step>) {
+fn mark_button(step: Memo<AwaitedEvent>) {
     const MARK: &str = "data-tour-target";
     Effect::new(move |_| {
         let step = step.get();

@@ -37,9 +37,9 @@ pub struct Clients {
     messages: Renderer,
     records: Renderer,
     lag_records: u64,
-    register: Mutex<register::Register>,
+    register: Mutex<register::ConnectionList>,
     machines: Arc<Watch>,
-    channels: Mutex<channels::Places>,
+    channels: Mutex<channels::OpenChannels>,
 }
 
 impl Clients {

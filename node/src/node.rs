@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// What the ports of a node need.
-pub(crate) struct Serving {
+pub(crate) struct PortContext {
     pub ports: Ports,
     pub settings: Settings,
     /// The host on which the NATS ports listen.
@@ -37,11 +37,11 @@ pub(crate) struct Serving {
 /// for example because it can no longer guarantee durability or correct Lamport times.
 pub(crate) async fn run(
     mut start: Start,
-    serving: Serving,
+    serving: PortContext,
     mut limits: ConnectionLimits,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let Serving {
+    let PortContext {
         ports,
         settings,
         nats_host,
@@ -99,7 +99,7 @@ pub(crate) async fn run(
             .clone()
             .run_until_cancelled_owned(port.clone().join_cluster()),
     );
-    let side: peer::Side = Arc::new(move |member, connection| {
+    let side: peer::SideConnectionHandler = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });
     let listener = Listener::of(ports.rpc, &host)?;

@@ -18,14 +18,14 @@ use wiber_protocol::ids::RaftId;
 use crate::security::Gate;
 
 /// Serves a member's side connection until it ends, and returns the reason.
-pub(crate) type Side = Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
+pub(crate) type SideConnectionHandler = Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
 
 /// Accepts the connections that `gate` admits, until `stop` is cancelled.
 pub(crate) async fn serve(
     listener: Listener,
     gate: Arc<Gate>,
     broker: Arc<Broker>,
-    side: Side,
+    side: SideConnectionHandler,
     stop: CancellationToken,
 ) {
     let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
@@ -45,7 +45,7 @@ pub(crate) async fn serve(
     }
 }
 
-async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Side) -> String {
+async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: SideConnectionHandler) -> String {
     let Some(stream) = gate.admit_node(stream).await else {
         return "not authenticated as a node".to_owned();
     };

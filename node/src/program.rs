@@ -31,12 +31,12 @@ use wiber_protocol::{
     upkeep::{NEWEST_LOG_FORMAT, PIN_VARIABLE, parse_pin},
 };
 use wiber_storage::{LogOptions, Stamp};
-use wiber_time::clock_sync::Own;
+use wiber_time::clock_sync::ClockIdentity;
 
 use crate::{
     logging::{self, ConsoleGuard},
     nats,
-    node::{self, Serving, connection_limits::ConnectionLimits},
+    node::{self, PortContext, connection_limits::ConnectionLimits},
     program::{cli::Args, signals::Signals},
     reload::Settings,
     security::{Access, TlsTransport},
@@ -113,7 +113,7 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     }
 }
 
-type Prepared = (Start, Serving, DataDir, ConsoleGuard);
+type Prepared = (Start, PortContext, DataDir, ConsoleGuard);
 
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
 fn prepare(
@@ -175,7 +175,7 @@ fn prepare(
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
     }
     origin::check(folder.path(), &identity, &config)?;
-    let own = Own {
+    let own = ClockIdentity {
         name: args.id.clone(),
         machine: machine_id(),
         run: rng.next_u64(),
@@ -206,7 +206,7 @@ fn prepare(
         run_seed: rng.next_u64(),
     };
     let nats_host = nats_listen.unwrap_or(own_entry.listen_host()).to_owned();
-    let serving = Serving {
+    let serving = PortContext {
         nats: nats::Info::of(&file, &own_entry, &ports, start.identity.raft_id),
         settings: Settings {
             path: args.config.clone(),

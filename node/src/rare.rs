@@ -13,12 +13,12 @@ use std::{
 
 use parking_lot::Mutex;
 
-struct Bell {
+struct WakeFlag {
     has_rung: AtomicBool,
     task: Mutex<Waker>,
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.has_rung.store(true, Ordering::SeqCst);
         self.task.lock().wake_by_ref();
@@ -28,7 +28,7 @@ impl Wake for Bell {
 /// Polls `future` only after it has asked for that.
 pub(crate) async fn rare<F: Future>(future: F) -> F::Output {
     let (mut future, mut task) = (pin!(future), Waker::noop().clone());
-    let bell = Arc::new(Bell {
+    let bell = Arc::new(WakeFlag {
         has_rung: true.into(),
         task: task.clone().into(),
     });

@@ -23,7 +23,7 @@ use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 pub(crate) use wiber_net::tls::NO_TLS_ALERT;
 
 pub(crate) use self::{
-    gate::{Caller, Demands, Gate, TLS_START},
+    gate::{Caller, PortRequirements, Gate, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
     transport::TlsTransport,
     users::Login,

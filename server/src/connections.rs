@@ -26,11 +26,11 @@ use tokio::{
 use wiber_net::{accept::LogInterval, vanished::Watch};
 use wiber_telemetry::metrics::{Kind, Page};
 
-use self::{budget::Budget, places::Places};
+use self::{budget::Budget, places::WaitingPlaces};
 pub(crate) use self::{
-    connection::{Charge, Connection, Serving},
+    connection::{Charge, Connection, RequestGuard},
     places::Waiting,
-    socket::Watched,
+    socket::CountedSocket,
 };
 use crate::connection_limits::ConnectionLimits;
 
@@ -53,7 +53,7 @@ pub(crate) struct Connections {
     pub(crate) machines: Arc<Watch>,
     slots: Arc<Semaphore>,
     catching_up: Semaphore,
-    places: Places,
+    places: WaitingPlaces,
     budget: Arc<Budget>,
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
     last_id: AtomicU64,
@@ -78,7 +78,7 @@ impl Connections {
             machines: Arc::default(),
             slots: Arc::new(Semaphore::new(limits.connections())),
             catching_up: Semaphore::new(MAX_CATCHING_UP),
-            places: Places::new(limits.waiting),
+            places: WaitingPlaces::new(limits.waiting),
             budget: Budget::new(max_message_bytes).into(),
             max_message_bytes,
             open: Mutex::default(),

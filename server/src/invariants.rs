@@ -43,7 +43,7 @@ struct Reporter {
 struct Ledger {
     leaders: leaders::Leaders,
     logs: logs::Committed,
-    acknowledged: acknowledged::Claims,
+    acknowledged: acknowledged::CommitClaims,
     /// The number of passed checks and the first violation.
     results: BTreeMap<Invariant, (u64, Option<Violation>)>,
 }

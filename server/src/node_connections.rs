@@ -136,7 +136,7 @@ impl NodeConnections {
         permit: impl Send + Unpin + 'static,
     ) -> io::Result<(Incoming, Outgoing, bool)> {
         let (incoming, outgoing) = self.connect(node).await?;
-        Ok((Box::new(Counted(incoming, permit)), outgoing, false))
+        Ok((Box::new(CountedReader(incoming, permit)), outgoing, false))
     }
 }
 
@@ -182,9 +182,9 @@ impl fmt::Debug for NodeConnections {
 }
 
 /// The receiving half of a connection, with the permission for its file descriptor.
-struct Counted<P>(Incoming, P);
+struct CountedReader<P>(Incoming, P);
 
-impl<P: Unpin> AsyncRead for Counted<P> {
+impl<P: Unpin> AsyncRead for CountedReader<P> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

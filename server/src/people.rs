@@ -97,12 +97,12 @@ struct Shared {
 }
 
 /// A socket's presence in a channel. Dropping it leaves the channel.
-pub(crate) struct Present {
+pub(crate) struct PresenceGuard {
     shared: Arc<Shared>,
     number: u64,
 }
 
-impl Drop for Present {
+impl Drop for PresenceGuard {
     fn drop(&mut self) {
         self.shared.presence.lock().leave(self.number);
         self.shared.presence_changed.notify_one();
@@ -166,10 +166,10 @@ impl People {
             .unwrap_or(0)
     }
 
-    pub(crate) fn join(&self, channel: &str, who: &Arc<Who>) -> Present {
+    pub(crate) fn join(&self, channel: &str, who: &Arc<Who>) -> PresenceGuard {
         let number = self.shared.presence.lock().join(channel, who);
         self.shared.presence_changed.notify_one();
-        Present {
+        PresenceGuard {
             shared: self.shared.clone(),
             number,
         }

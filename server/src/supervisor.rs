@@ -38,7 +38,7 @@ use self::{
     launch::LaunchError,
     lock::LockFile,
     process::Process,
-    slot::{Current, Slot, StopRequest},
+    slot::{CurrentProcess, Slot, StopRequest},
 };
 use crate::cluster::{Cluster, GatewayAction, now_ms};
 
@@ -311,7 +311,7 @@ impl Supervisor {
             if current.process.is_some() {
                 return false;
             }
-            *current = Current {
+            *current = CurrentProcess {
                 process: Some(process.clone()),
                 by_gateway,
                 requested: StopRequest::None,

@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::{node_state::NodeState, service::NodeAction, view::NodeView};
 
-use super::{controls::controls, facts::Facts, icons::state_icon};
+use super::{controls::controls, facts::ClusterSignals, icons::state_icon};
 use crate::{
     live::use_live,
     pages,
@@ -22,12 +22,12 @@ const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
 ];
 
 /// Renders the badge of the node `id`.
-pub fn node_badge(id: String, facts: Facts) -> AnyView {
+pub fn node_badge(id: String, facts: ClusterSignals) -> AnyView {
     named_badge(id, facts, "Control")
 }
 
 /// Renders a badge whose form is called `<form_name> <id>`. Two forms on one page need different names.
-pub fn named_badge(id: String, facts: Facts, form_name: &str) -> AnyView {
+pub fn named_badge(id: String, facts: ClusterSignals, form_name: &str) -> AnyView {
     let (live, id) = (use_live(), StoredValue::new(id));
     let node = memo(move || live.node(&id.get_value()));
     let state = memo(move || node.with(NodeState::of));

@@ -13,7 +13,7 @@ use super::{
     consequence::{
         BUTTONS, consequence, consequence_of_start_all, consequence_of_stop_all, doing, is_possible, word,
     },
-    facts::Facts,
+    facts::ClusterSignals,
     icons::action_icon,
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
 const FORBIDDEN: &str = "This needs the role operate.";
 
 #[component]
-pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts) -> impl IntoView {
+pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: ClusterSignals) -> impl IntoView {
     controls(id, node, facts, BUTTONS, "Control")
 }
 
@@ -38,7 +38,7 @@ pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: Facts)
 pub(super) fn controls(
     id: StoredValue<String>,
     node: Memo<NodeView>,
-    facts: Facts,
+    facts: ClusterSignals,
     buttons: &[fn(&NodeView) -> NodeAction],
     name: &str,
 ) -> AnyView {
@@ -108,7 +108,7 @@ fn without_failures(report: &StartReport) -> Result<(), ApiError> {
 
 /// The buttons that start every stopped node and stop every running node.
 #[component]
-pub fn ClusterControls(facts: Facts) -> impl IntoView {
+pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
     let start = call(|| async { without_failures(&start_cluster().await?) });
     let stop = call(stop_cluster);
     let forbidden = !may(UserRole::Operate);

@@ -17,7 +17,7 @@ use crate::{
 
 /// Signals with the values that are computed from all nodes.
 #[derive(Clone, Copy)]
-pub struct Facts {
+pub struct ClusterSignals {
     pub summary: Memo<ClusterSummary>,
     /// The members of the cluster; empty before a cluster has formed.
     pub members: Memo<MemberList>,
@@ -42,7 +42,7 @@ fn is_too_fast(last_before: i64, since_ms: i64, last: i64, now_ms: i64) -> bool 
     now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (last - last_before).abs() > STEP
 }
 
-impl Facts {
+impl ClusterSignals {
     pub fn of(live: Live) -> Self {
         // All values share one copy of the nodes.
         let nodes = memo(move || live.nodes());

@@ -8,7 +8,7 @@ use wiber_api::{
 };
 use wiber_protocol::status::{MemberStatus, Outlook};
 
-use super::facts::Facts;
+use super::facts::ClusterSignals;
 use crate::{
     api::{AddMember, RemoveMember, add_member, error_of_form, remove_member},
     prefix::prefixed,
@@ -54,7 +54,7 @@ fn after_removal(id: &str, summary: &ClusterSummary) -> String {
 
 /// The list of members with the forms that change it. It is folded until a user opens it.
 #[component]
-pub fn Members(facts: Facts) -> impl IntoView {
+pub fn Members(facts: ClusterSignals) -> impl IntoView {
     let members = facts.members;
     let names = memo(move || {
         members.with(|members| {
@@ -87,7 +87,7 @@ fn describe(member: &MemberStatus) -> String {
 
 /// One member. A click on its line shows what removing it would do, and the button that removes it.
 #[component]
-fn MemberLine(id: String, facts: Facts) -> impl IntoView {
+fn MemberLine(id: String, facts: ClusterSignals) -> impl IntoView {
     let name = StoredValue::new(id.clone());
     let described = memo(move || {
         facts.members.with(|members| {
@@ -134,7 +134,7 @@ fn MemberLine(id: String, facts: Facts) -> impl IntoView {
 
 /// The form that adds a member, also in place of another one. The request lasts until the new member has its vote.
 #[component]
-fn AddForm(names: Memo<Vec<String>>, facts: Facts) -> impl IntoView {
+fn AddForm(names: Memo<Vec<String>>, facts: ClusterSignals) -> impl IntoView {
     let (id, replaces) = (NodeRef::<html::Input>::new(), NodeRef::<html::Select>::new());
     let candidates = memo(move || {
         let mut nodes = facts.summary.with(|summary| summary.nodes.clone());

@@ -11,7 +11,7 @@ use wiber_protocol::status::{FaultKind, Formation, Standing};
 
 use super::{
     controls::NodeControls,
-    facts::Facts,
+    facts::ClusterSignals,
     figure::{
         LogFigure,
         axis::{Axis, formed},
@@ -31,7 +31,7 @@ use crate::{
 };
 
 #[component]
-pub fn NodeRow(#[prop(into)] id: String, facts: Facts) -> impl IntoView {
+pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView {
     let live = use_live();
     let id = StoredValue::new(id);
     let node = memo(move || live.node(&id.get_value()));

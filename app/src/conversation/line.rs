@@ -24,7 +24,7 @@ const SHOWN_CHARS: usize = 5_000;
 
 /// The delivery progress of a message that this page sends. The page draws the progress as up to three filled squares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SendProgress {
     /// Not sent yet.
     Written,
     /// Sent, but not yet confirmed by the cluster.
@@ -36,7 +36,7 @@ pub enum Step {
     Refused,
 }
 
-impl Step {
+impl SendProgress {
     fn filled(self) -> u8 {
         match self {
             Self::Written | Self::Refused => 0,
@@ -61,7 +61,7 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusText {
     /// The delivery progress; `None` if this page did not send the message.
-    pub step: Option<Step>,
+    pub step: Option<SendProgress>,
     pub words: String,
     /// The reason why the message was refused or is not confirmed yet. Otherwise empty.
     pub why: String,
@@ -74,11 +74,11 @@ pub struct StatusText {
 pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
     let (step, words, why) = match &outgoing.delivery {
         Delivery::Waiting => (
-            Step::Written,
+            SendProgress::Written,
             "held until the previous one is stored".to_owned(),
             None,
         ),
-        Delivery::Sending => (Step::Sent, "sending".to_owned(), None),
+        Delivery::Sending => (SendProgress::Sent, "sending".to_owned(), None),
         Delivery::Unknown { sent, why } => {
             let times = if *sent == 1 {
                 "sent once".to_owned()
@@ -86,13 +86,13 @@ pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
                 format!("sent {sent} times with the same id")
             };
             (
-                Step::Sent,
+                SendProgress::Sent,
                 format!("not confirmed yet, {times}"),
                 Some(attempt_failure(why)),
             )
         }
-        Delivery::Acknowledged(receipt) => (Step::Stored, stored_words(receipt), None),
-        Delivery::Refused { why } => (Step::Refused, "refused".to_owned(), Some(why.clone())),
+        Delivery::Acknowledged(receipt) => (SendProgress::Stored, stored_words(receipt), None),
+        Delivery::Refused { why } => (SendProgress::Refused, "refused".to_owned(), Some(why.clone())),
     };
     let place = match &outgoing.delivery {
         Delivery::Acknowledged(receipt) => place(receipt.offset, receipt.logical_time),
@@ -144,7 +144,7 @@ pub fn stored_status(stored: &Stored) -> StatusText {
         Some(_) => "stored".to_owned(),
     };
     StatusText {
-        step: stored.own.is_some().then_some(Step::Delivered),
+        step: stored.own.is_some().then_some(SendProgress::Delivered),
         words,
         why: String::new(),
         place: place(Some(stored.view.offset), Some(stored.view.logical_time)),
@@ -276,7 +276,7 @@ fn outgoing_view(
     }: Context,
 ) -> AnyView {
     let status = outgoing_status(&outgoing);
-    let step = status.step.map_or("", Step::name);
+    let step = status.step.map_or("", SendProgress::name);
     let is_refused = matches!(outgoing.delivery, Delivery::Refused { .. });
     let pending = (seat.is_some() && !outgoing.delivery.is_final()).then_some("pending: ");
     let id = outgoing.message_id.clone();
@@ -316,7 +316,7 @@ fn outgoing_view(
 }
 
 /// Draws the delivery progress as three squares. The text beside them gives the same information.
-fn squares(step: Step) -> impl IntoView {
+fn squares(step: SendProgress) -> impl IntoView {
     let filled = step.filled();
     let path = |from: u8, to: u8| {
         let squares = (from..to).map(|place| format!("M{} 1h6v8h-6z", 1 + place * 9));
@@ -387,6 +387,6 @@ mod tests {
         }));
         assert_eq!(again.words, "duplicate: stored once, by an earlier attempt");
         let refused = outgoing(Delivery::Refused { why: "no".into() });
-        assert_eq!((refused.step, refused.why.as_str()), (Some(Step::Refused), "no"));
+        assert_eq!((refused.step, refused.why.as_str()), (Some(SendProgress::Refused), "no"));
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     let lines = held(context.live, move || transcript.with(Transcript::lines));
     let (list, is_at_end) = (NodeRef::<html::Div>::new(), RwSignal::new(true));
     follow_newest(context, list, lines, is_at_end);
-    let earlier = Earlier {
+    let earlier = EarlierMessages {
         context,
         list,
         is_loading: StoredValue::new(false),
@@ -62,7 +62,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     });
     let unseen = text(move || {
         let is_behind =
-            |seat: super::Seat| !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset();
+            |seat: super::MessengerContext| !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset();
         crate::ui::parts::text_if(context.seat.is_some_and(is_behind), "new messages below")
     });
     view! {
@@ -138,14 +138,14 @@ fn ends_in_sight(_: &leptos::web_sys::Element) -> bool {
 
 /// The loading of the messages before the first shown one.
 #[derive(Clone, Copy)]
-struct Earlier {
+struct EarlierMessages {
     context: Context,
     list: NodeRef<html::Div>,
     is_loading: StoredValue<bool>,
     error: RwSignal<String>,
 }
 
-impl Earlier {
+impl EarlierMessages {
     fn load(self) {
         let before = self.context.transcript.with_untracked(Transcript::earlier_than);
         let (Some(before), Some(list), false) =

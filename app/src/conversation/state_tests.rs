@@ -274,7 +274,7 @@ fn the_oldest_messages_are_dropped_at_the_bound() {
 
 /// One event in a randomly generated conversation.
 #[derive(Clone, Debug)]
-enum Step {
+enum RandomEvent {
     Arrive(u64),
     Connect,
     Write,
@@ -286,14 +286,14 @@ enum Step {
     },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = RandomEvent> {
     prop_oneof![
-        4 => (0_u64..12).prop_map(Step::Arrive),
-        1 => Just(Step::Connect),
-        2 => Just(Step::Write),
-        3 => Just(Step::Send),
-        1 => Just(Step::Lose),
-        2 => any::<bool>().prop_map(|answered| Step::Store { answered }),
+        4 => (0_u64..12).prop_map(RandomEvent::Arrive),
+        1 => Just(RandomEvent::Connect),
+        2 => Just(RandomEvent::Write),
+        3 => Just(RandomEvent::Send),
+        1 => Just(RandomEvent::Lose),
+        2 => any::<bool>().prop_map(|answered| RandomEvent::Store { answered }),
     ]
 }
 
@@ -307,7 +307,7 @@ proptest! {
         let mut in_flight: Option<String> = None;
         for (now, step) in (0_u64..).zip(steps) {
             match step {
-                Step::Arrive(back) => {
+                RandomEvent::Arrive(back) => {
                     // `back` counts backwards from the newest message, which is 0.
                     if let Some(place) = topic.len().checked_sub(1 + usize::try_from(back).unwrap()) {
                         let offset = place as u64 + 1;
@@ -320,25 +320,25 @@ proptest! {
                         });
                     }
                 }
-                Step::Connect => {
+                RandomEvent::Connect => {
                     prop_assert_eq!(transcript.connected(transcript.expected_offset()), Connected::Contiguous);
                 }
-                Step::Write => {
+                RandomEvent::Write => {
                     if transcript.queue(format!("own{written}"), "alice", "hello").is_ok() {
                         written += 1;
                     }
                 }
-                Step::Send => {
+                RandomEvent::Send => {
                     if in_flight.is_none() {
                         in_flight = transcript.send_next(now).map(|sent| sent.message_id);
                     }
                 }
-                Step::Lose => {
+                RandomEvent::Lose => {
                     if let Some(id) = in_flight.take() {
                         transcript.unknown(&id, "lost");
                     }
                 }
-                Step::Store { answered } => {
+                RandomEvent::Store { answered } => {
                     if let Some(id) = in_flight.take() {
                         let known = topic.iter().position(|stored| *stored == id);
                         let word = if known.is_some() { "duplicate" } else { "published" };

@@ -8,7 +8,7 @@ use wiber_api::{
 use super::stage::{arrow_colour, cross, look};
 use crate::{
     markup::{Markup, markup},
-    message::ink::{Ink, TimeScale},
+    message::ink::{SvgBuilder, TimeScale},
 };
 
 const FAN_HEIGHT: f64 = 50.0;
@@ -26,7 +26,7 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     let width = 100.0 / real(story.steps.len());
     let top = lane_y(now.nodes.len()) - 12.0;
     let axis_y = top + FAN_HEIGHT;
-    let mut ink = Ink::default();
+    let mut ink = SvgBuilder::default();
     ink.push(&markup!(r#"<svg height="{}">"#, axis_y + 46.0));
     ink.arrow_heads(&["leader", "candidate"]);
     ink.push(
@@ -75,7 +75,7 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     ink.0
 }
 
-fn lanes(ink: &mut Ink, story: &ElectionStory, column: usize, width: f64) {
+fn lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width: f64) {
     let step = &story.steps[column];
     let x = |share: f64| width * (real(column) + share);
     let y = |id: &str| lane_y(step.nodes.iter().position(|node| node.id == id).unwrap_or(0));
@@ -107,7 +107,7 @@ fn lanes(ink: &mut Ink, story: &ElectionStory, column: usize, width: f64) {
     }
 }
 
-fn real_time(ink: &mut Ink, story: &ElectionStory, scale: TimeScale, y: f64) {
+fn real_time(ink: &mut SvgBuilder, story: &ElectionStory, scale: TimeScale, y: f64) {
     ink.axis(scale, y);
     ink.text("margin aside wide", (0.0, y + 4.0), "real time");
     ink.line(

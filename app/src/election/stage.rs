@@ -9,7 +9,7 @@ use wiber_api::{
 
 use crate::{
     markup::{Markup, markup},
-    message::ink::{Ink, Point},
+    message::ink::{SvgBuilder, Point},
 };
 
 const WIDTH: f64 = 460.0;
@@ -56,7 +56,7 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
         .fold(MIDDLE_Y, f64::max)
         + radius
         + 46.0;
-    let mut ink = Ink::default();
+    let mut ink = SvgBuilder::default();
     ink.push(&markup!(r#"<svg viewBox="0 0 {WIDTH} {height:.0}">"#; WIDTH, height));
     for arrow in &step.arrows {
         let (from, to) = (centre(&arrow.from), centre(&arrow.to));
@@ -105,7 +105,7 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
     ink.0
 }
 
-fn tally(ink: &mut Ink, step: &ElectionStep) {
+fn tally(ink: &mut SvgBuilder, step: &ElectionStep) {
     let Some(candidate) = &step.candidate else { return };
     let count = step.nodes.len();
     let votes = step

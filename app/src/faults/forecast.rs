@@ -6,7 +6,7 @@ use wiber_api::{
 };
 use wiber_protocol::status::{Fault, FaultKind};
 
-use super::model::{Model, Outlook};
+use super::model::{Model, PublishForecast};
 
 /// The forecast promises that a clock is outvoted only from this error on, which is far beyond the tolerance.
 const CLEARLY_FALSE_MS: i32 = 2_000;
@@ -43,7 +43,7 @@ pub(super) fn of_fault(model: &Model, fault: &Fault) -> String {
         FaultKind::Freeze => format!("{node} stands still, with its connections open."),
     };
     match after.outlook() {
-        same @ Outlook::Continues { .. }
+        same @ PublishForecast::Continues { .. }
             if same == model.outlook() && fault.amount != 0 && fault.kind != FaultKind::Loss =>
         {
             format!("{direct} Publishing goes on as it is: the fastest majority is enough.")
@@ -69,12 +69,12 @@ fn of_clock(after: &Model, fault: &Fault) -> String {
 /// Describes what the model's faults do to publishing.
 pub(super) fn of_publishing(model: &Model) -> String {
     match model.outlook() {
-        Outlook::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
-        Outlook::DiskFull => "No majority has disk space, so publishes are refused.".to_owned(),
-        Outlook::Unstable => {
+        PublishForecast::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
+        PublishForecast::DiskFull => "No majority has disk space, so publishes are refused.".to_owned(),
+        PublishForecast::Unstable => {
             "Heartbeats time out: publishes are slow or stall, and the leader may change.".to_owned()
         }
-        Outlook::Election { candidates, is_late } => {
+        PublishForecast::Election { candidates, is_late } => {
             let when = if is_late || model.heartbeat_ms >= 1_000 {
                 "after some seconds"
             } else {
@@ -86,7 +86,7 @@ pub(super) fn of_publishing(model: &Model) -> String {
             };
             format!("{who}. Publishes stall until clients try that leader.")
         }
-        Outlook::Continues {
+        PublishForecast::Continues {
             through,
             added_ms,
             is_lossy,

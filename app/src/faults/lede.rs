@@ -11,7 +11,7 @@ use wiber_api::{
 
 use super::{
     button, forecast,
-    model::{Model, Outlook},
+    model::{Model, PublishForecast},
     studio::Studio,
 };
 use crate::{
@@ -36,7 +36,7 @@ fn headline(model: &Model, term: u64) -> Headline {
     };
     let leadership = match &model.leader {
         _ if model.running.is_empty() => vec![plain("no node runs")],
-        _ if model.outlook() == Outlook::Stops => vec![coloured("no quorum", Colour::Alarm)],
+        _ if model.outlook() == PublishForecast::Stops => vec![coloured("no quorum", Colour::Alarm)],
         Some(leader) => vec![
             coloured(leader, Colour::Leader),
             plain(format!(" leads term {term}")),

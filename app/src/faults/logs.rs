@@ -6,7 +6,7 @@ use super::section;
 use crate::{
     cluster::{
         badge::node_badge,
-        facts::Facts,
+        facts::ClusterSignals,
         figure::{FigureAxis, LogFigure},
     },
     live::use_live,
@@ -15,7 +15,7 @@ use crate::{
 
 pub(super) fn logs() -> AnyView {
     let live = use_live();
-    let facts = Facts::of(live);
+    let facts = ClusterSignals::of(live);
     let row = move |id: String| {
         let (badge, name) = (node_badge(id.clone(), facts), id.clone());
         let node = memo(move || live.node(&id));

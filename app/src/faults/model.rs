@@ -26,7 +26,7 @@ pub(super) struct Model {
 
 /// What happens to publishing.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outlook<'a> {
+pub(super) enum PublishForecast<'a> {
     /// The leader reaches the voters `through`, which include itself. `is_lossy` if every majority loses packets.
     Continues {
         through: Vec<&'a str>,
@@ -120,7 +120,7 @@ impl Model {
             .collect()
     }
 
-    pub(super) fn outlook(&self) -> Outlook<'_> {
+    pub(super) fn outlook(&self) -> PublishForecast<'_> {
         let leader = self.leader.as_deref().unwrap_or_default();
         let faulty = (self.quorum).supposing(&|node| self.is_up(node), &|from, to| self.passes(from, to));
         let verdict = faulty.verdict();
@@ -130,12 +130,12 @@ impl Model {
         };
         let through = match verdict.outlook {
             status::Outlook::Stores | status::Outlook::CatchingUp => voters_among(&verdict.storing),
-            status::Outlook::DiskFull => return Outlook::DiskFull,
-            status::Outlook::NoMajority | status::Outlook::Unknown => return Outlook::Stops,
+            status::Outlook::DiskFull => return PublishForecast::DiskFull,
+            status::Outlook::NoMajority | status::Outlook::Unknown => return PublishForecast::Stops,
             status::Outlook::Electing | status::Outlook::LeaderCutOff => {
                 let candidates = voters_among(&verdict.candidates);
                 let is_late = candidates.iter().any(|candidate| self.passes(leader, candidate));
-                return Outlook::Election { candidates, is_late };
+                return PublishForecast::Election { candidates, is_late };
             }
         };
         let both_ways = |kind, voter: &str| {
@@ -151,9 +151,9 @@ impl Model {
                 || both_ways(FaultKind::Loss, voter) >= HEAVY_LOSS
         };
         if of_best_majority(&|voter| is_late(voter).into()) > 0 {
-            return Outlook::Unstable;
+            return PublishForecast::Unstable;
         }
-        Outlook::Continues {
+        PublishForecast::Continues {
             added_ms: of_best_majority(&|voter| {
                 both_ways(FaultKind::Delay, voter) + self.amount(FaultKind::Disk, voter, None)
             }),

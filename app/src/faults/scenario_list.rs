@@ -6,7 +6,7 @@ use wiber_api::faults::Scenario;
 use super::{
     button,
     saved::{self, MAX_SAVED},
-    scenarios::{self, Offer},
+    scenarios::{self, DescribedScenario},
     section,
     studio::Studio,
 };
@@ -17,12 +17,12 @@ use crate::{
 
 /// The saved scenarios, and the result of their last change.
 #[derive(Clone, Copy)]
-struct Own {
+struct SavedScenarios {
     scenarios: RwSignal<Vec<Scenario>>,
     note: RwSignal<String>,
 }
 
-impl Own {
+impl SavedScenarios {
     /// Replaces or removes the scenario with this title. Reads the storage first, because another tab may have changed it.
     fn replace(self, title: &str, new: Option<Scenario>) {
         let done = if new.is_some() {
@@ -45,7 +45,7 @@ impl Own {
 }
 
 pub(super) fn scenarios(studio: Studio) -> AnyView {
-    let own = Own {
+    let own = SavedScenarios {
         scenarios: RwSignal::default(),
         note: RwSignal::default(),
     };
@@ -72,7 +72,7 @@ pub(super) fn scenarios(studio: Studio) -> AnyView {
     )
 }
 
-fn rows(studio: Studio, offers: Memo<Vec<Offer>>, own: Option<Own>) -> AnyView {
+fn rows(studio: Studio, offers: Memo<Vec<DescribedScenario>>, own: Option<SavedScenarios>) -> AnyView {
     let titles = memo(move || {
         offers
             .get()
@@ -119,7 +119,7 @@ fn rows(studio: Studio, offers: Memo<Vec<Offer>>, own: Option<Own>) -> AnyView {
     })
 }
 
-fn save_form(studio: Studio, own: Own) -> AnyView {
+fn save_form(studio: Studio, own: SavedScenarios) -> AnyView {
     let name = RwSignal::new(String::new());
     let save = move |event: SubmitEvent| {
         event.prevent_default();

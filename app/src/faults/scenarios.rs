@@ -19,23 +19,23 @@ pub(super) const SLOW_DISK_MS: i32 = 120;
 
 /// A scenario, and what it breaks in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(super) struct DescribedScenario {
     pub(super) scenario: Scenario,
     pub(super) breaks: String,
 }
 
-fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> Offer {
+fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> DescribedScenario {
     let scenario = Scenario {
         title: title.to_owned(),
         watch: Some(watch.to_owned()),
         seconds: SECONDS,
         faults,
     };
-    Offer { scenario, breaks }
+    DescribedScenario { scenario, breaks }
 }
 
 /// Offers any faults, with the forecast as what to watch for.
-pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> Offer {
+pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> DescribedScenario {
     let breaks = match &faults[..] {
         [first, rest @ ..] if rest.len() > 2 => format!(
             "{} and {}",
@@ -52,7 +52,7 @@ pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> O
     offer(title, after.faults, breaks, &watch)
 }
 
-pub(super) fn built_in(model: &Model) -> Vec<Offer> {
+pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     let mut voters: Vec<&str> = model
         .voters
         .iter()
@@ -81,7 +81,7 @@ pub(super) fn built_in(model: &Model) -> Vec<Offer> {
 }
 
 /// The scenarios for a cluster that tolerates a failure. Without `too_many` followers, it has no majority.
-fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<Offer> {
+fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<DescribedScenario> {
     let (one, many) = (followers[0], &followers[..too_many]);
     let each = |kind, nodes: &[&str], amount| {
         nodes

@@ -7,7 +7,7 @@ use wiber_protocol::status::{
 
 use super::{
     arrows, forecast,
-    model::{Model, Outlook},
+    model::{Model, PublishForecast},
     scenarios, sides,
 };
 
@@ -74,13 +74,13 @@ fn scenarios_do_what_their_titles_say_at_every_size() {
             let outlook = model.outlook();
             let is_true = match offer.scenario.title.as_str() {
                 _ if size < 3 => offer.scenario.watch == Some(forecast::of_publishing(&model)),
-                "Freeze the leader" | "Cut off the leader" => matches!(outlook, Outlook::Election { .. }),
+                "Freeze the leader" | "Cut off the leader" => matches!(outlook, PublishForecast::Election { .. }),
                 "Too many slow disks" | "A distant leader" => {
-                    matches!(outlook, Outlook::Continues { added_ms: 50.., .. })
+                    matches!(outlook, PublishForecast::Continues { added_ms: 50.., .. })
                 }
-                "A bad line" => outlook == Outlook::Unstable,
-                "No majority" => outlook == Outlook::Stops,
-                _ => matches!(outlook, Outlook::Continues { added_ms: 0, .. }),
+                "A bad line" => outlook == PublishForecast::Unstable,
+                "No majority" => outlook == PublishForecast::Stops,
+                _ => matches!(outlook, PublishForecast::Continues { added_ms: 0, .. }),
             };
             assert!(is_true, "{} with {size} nodes: {outlook:?}", offer.scenario.title);
         }

@@ -22,7 +22,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Offer {
+enum OfferedAction {
     Start,
     AllowFaults,
     Play,
@@ -30,48 +30,48 @@ enum Offer {
 }
 
 /// Returns what the button does now, and a sentence about that.
-fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool) -> (Offer, String) {
+fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool) -> (OfferedAction, String) {
     let cast = match Cast::of(scene, nodes, chosen) {
         Ok(cast) => cast,
         Err(why) => {
             let cluster = ClusterSummary::of_nodes(nodes);
             let helps = cluster.startable.iter().any(|id| cluster.lost.contains(id));
-            return (if helps { Offer::Start } else { Offer::Nothing }, why);
+            return (if helps { OfferedAction::Start } else { OfferedAction::Nothing }, why);
         }
     };
     let mut voters = nodes.iter().filter(|node| cast.voters.contains(&node.id));
     if !scene.needs_faults() || voters.all(injected::is_allowed) {
-        (Offer::Play, consequence(scene, &cast))
+        (OfferedAction::Play, consequence(scene, &cast))
     } else if can_allow {
         (
-            Offer::AllowFaults,
+            OfferedAction::AllowFaults,
             "This scene needs faults, which hit the real nodes. They stay allowed until the gateway ends."
                 .to_owned(),
         )
     } else {
         (
-            Offer::Nothing,
+            OfferedAction::Nothing,
             "This scene needs nodes that run with --allow-faults.".to_owned(),
         )
     }
 }
 
-async fn accept(offer: Offer, request: SceneRequest, runs: Loaded<SceneRuns>) -> Result<String, ApiError> {
+async fn accept(offer: OfferedAction, request: SceneRequest, runs: Loaded<SceneRuns>) -> Result<String, ApiError> {
     match offer {
-        Offer::Start => {
+        OfferedAction::Start => {
             if let Some(failed) = start_cluster().await?.errors.first() {
                 return Err(ApiError::new(format!("{}: {}", failed.node, failed.error)));
             }
         }
-        Offer::AllowFaults => _ = rest::send::<IgnoredAny>("POST", "/api/faults/allow", None).await?,
-        Offer::Play => {
+        OfferedAction::AllowFaults => _ = rest::send::<IgnoredAny>("POST", "/api/faults/allow", None).await?,
+        OfferedAction::Play => {
             runs.value.try_set(Some(
                 rest::send("POST", "/api/goals", Some(Body::json(&request))).await?,
             ));
             // This drops the answer of an older request that is still on its way.
             runs.reload();
         }
-        Offer::Nothing => {}
+        OfferedAction::Nothing => {}
     }
     Ok(String::new())
 }
@@ -96,12 +96,12 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
                 );
             }
         };
-        (Offer::Nothing, why.to_owned())
+        (OfferedAction::Nothing, why.to_owned())
     });
     let offer = move || state.read().0;
-    let is_off = move || offer() == Offer::Nothing || operation.is_running.get();
+    let is_off = move || offer() == OfferedAction::Nothing || operation.is_running.get();
     let is_playground = use_context().is_some_and(|IsPlayground(is)| is);
-    let asks = move || matches!(offer(), Offer::AllowFaults | Offer::Play) && !is_playground;
+    let asks = move || matches!(offer(), OfferedAction::AllowFaults | OfferedAction::Play) && !is_playground;
     let act = move || {
         operation.start(accept(
             offer(),
@@ -119,9 +119,9 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
         }
     };
     let label = derived(move || match offer() {
-        Offer::Start => "Start the nodes",
-        Offer::AllowFaults => "Switch faults on",
-        Offer::Play | Offer::Nothing => "Play the scene",
+        OfferedAction::Start => "Start the nodes",
+        OfferedAction::AllowFaults => "Switch faults on",
+        OfferedAction::Play | OfferedAction::Nothing => "Play the scene",
     });
     let sentence = derived(move || state.get().1);
     view! {
@@ -161,15 +161,15 @@ mod tests {
     fn the_button_first_offers_what_the_scene_lacks() {
         assert_eq!(
             next(Scene::Reads, &["n1", "n2", "n3"].map(blank), None, true).0,
-            Offer::Start
+            OfferedAction::Start
         );
         let nodes = [
             live("n1", Role::Leader, 8),
             live("n2", Role::Follower, 8),
             live("n3", Role::Follower, 8),
         ];
-        assert_eq!(next(Scene::Reads, &nodes, None, true).0, Offer::AllowFaults);
-        assert_eq!(next(Scene::Reads, &nodes, None, false).0, Offer::Nothing);
-        assert_eq!(next(Scene::Dedup, &nodes, None, false).0, Offer::Play);
+        assert_eq!(next(Scene::Reads, &nodes, None, true).0, OfferedAction::AllowFaults);
+        assert_eq!(next(Scene::Reads, &nodes, None, false).0, OfferedAction::Nothing);
+        assert_eq!(next(Scene::Dedup, &nodes, None, false).0, OfferedAction::Play);
     }
 }

@@ -12,7 +12,7 @@ use wiber_api::{
 
 use super::{catalog, figures, offer, texts};
 use crate::{
-    cluster::{badge::node_badge, facts::Facts},
+    cluster::{badge::node_badge, facts::ClusterSignals},
     live::use_live,
     markup::markup,
     pages,
@@ -29,7 +29,7 @@ const FIRST_WINDOW: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {
     let (live, goal, (lesson, words)) = (use_live(), catalog::goal_of(scene), texts::lesson(scene));
-    let (facts, chosen) = (Facts::of(live), chosen_node(scene));
+    let (facts, chosen) = (ClusterSignals::of(live), chosen_node(scene));
     let runs = rest::load::<SceneRuns>(Refresh::Seconds(1), || "/api/goals".to_owned());
     let run = memo(move || runs.read(|all| all.runs.iter().find(|run| run.scene == scene).cloned()));
     let steps = block(

@@ -49,9 +49,9 @@ pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError
 }
 
 /// When a job last started, and whether it can never start again.
-type Stage = (Option<i64>, bool);
+type LastStart = (Option<i64>, bool);
 
-fn stage(job: &JobRecord) -> Stage {
+fn stage(job: &JobRecord) -> LastStart {
     (
         job.attempts.last().map(|last| last.started_ms),
         job.state > JobStatus::Dead,
@@ -64,7 +64,7 @@ pub(super) struct Actions {
     open: RwSignal<Option<Form>>,
     operation: Operation,
     /// Set if the last action's note is true only while the job stays at this stage.
-    noted_at: RwSignal<Option<Stage>>,
+    noted_at: RwSignal<Option<LastStart>>,
 }
 
 impl Actions {
@@ -73,7 +73,7 @@ impl Actions {
         Effect::new(move |_| {
             let has_moved = noted_at
                 .get()
-                .is_some_and(|then: Stage| then != stage(&job.record.read()));
+                .is_some_and(|then: LastStart| then != stage(&job.record.read()));
             if has_moved && matches!(operation.result.get(), Some(Ok(_))) {
                 operation.result.set(None);
             }

@@ -27,7 +27,7 @@ const CAUSE_CHARS: usize = 90;
 
 /// The headline is the job's title, `verb` and `rest`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Told {
+pub(super) struct HeadlineParts {
     pub class: &'static str,
     pub verb: String,
     pub rest: String,
@@ -36,16 +36,16 @@ pub(super) struct Told {
     pub ticking: String,
 }
 
-fn told(verb: &str, rest: impl Into<String>, gloss: Markup) -> Told {
-    Told {
+fn told(verb: &str, rest: impl Into<String>, gloss: Markup) -> HeadlineParts {
+    HeadlineParts {
         verb: verb.to_owned(),
         rest: rest.into(),
         gloss,
-        ..Told::default()
+        ..HeadlineParts::default()
     }
 }
 
-impl Told {
+impl HeadlineParts {
     fn and(self, ticking: Option<String>) -> Self {
         Self {
             ticking: ticking.unwrap_or_default(),
@@ -55,7 +55,7 @@ impl Told {
 }
 
 /// The headline while the newest answer has no job.
-pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool) -> Told {
+pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool) -> HeadlineParts {
     let kept =
         markup!("An ended job stays for its queue’s <code>keep_done</code>, or as long as its result.");
     match error.map(|error| error.status) {
@@ -84,7 +84,7 @@ pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool)
     }
 }
 
-pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Told {
+pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {
     let (last, ended) = (
         job.attempts.last(),
         job.ended_ms.map(|ms| format!("It ended {}.", clock.ago(ms))),
@@ -205,7 +205,7 @@ fn hindrance(job: &JobRecord) -> Option<&str> {
 }
 
 /// Turns the node's words into a headline.
-fn hindered(job: &JobRecord, gloss: Markup) -> Told {
+fn hindered(job: &JobRecord, gloss: Markup) -> HeadlineParts {
     let words = hindrance(job).unwrap_or("waits until a worker takes it");
     let verb = ["cannot start", "waits"]
         .into_iter()
@@ -214,7 +214,7 @@ fn hindered(job: &JobRecord, gloss: Markup) -> Told {
     told(verb, &words[verb.len()..], gloss)
 }
 
-fn waiting(job: &JobRecord, queue: Option<&Queue>) -> Told {
+fn waiting(job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
     let load = queue.map(|queue| {
         let (running, waiting) = (
             counted(queue.counts.running, "running job", "running jobs"),
@@ -230,7 +230,7 @@ fn waiting(job: &JobRecord, queue: Option<&Queue>) -> Told {
     hindered(job, key.or(load).unwrap_or_default())
 }
 
-fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Told {
+fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {
     let Some(due_ms) = job.due_ms else {
         let other = match &job.unique {
             Some(name) => markup!(
@@ -258,7 +258,7 @@ fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Told {
     .and(Some(format!("It is due {}.", clock.until(due_ms))))
 }
 
-fn retrying(job: &JobRecord, ran: &Markup, clock: Clock) -> Told {
+fn retrying(job: &JobRecord, ran: &Markup, clock: Clock) -> HeadlineParts {
     let is_deferred = job.attempts.last().and_then(|last| last.outcome) == Some(AttemptOutcome::Deferred);
     let next = job
         .due_ms
@@ -279,7 +279,7 @@ fn retrying(job: &JobRecord, ran: &Markup, clock: Clock) -> Told {
     .and(next)
 }
 
-fn sleeping(job: &JobRecord, clock: Clock) -> Told {
+fn sleeping(job: &JobRecord, clock: Clock) -> HeadlineParts {
     let step = job.sleeps_in.clone().unwrap_or_default();
     let asleep = format!(
         "It fell asleep {}, and holds no worker.",
@@ -333,7 +333,7 @@ fn linked(words: &str) -> Markup {
     markup!("{child} in {} {cause}", anchor(&pages::queue(queue), queue); child, cause)
 }
 
-fn cancelled(queue: &str, job: &JobRecord) -> Told {
+fn cancelled(queue: &str, job: &JobRecord) -> HeadlineParts {
     if let Some(id) = &job.successor {
         let gloss = markup!(
             "Its successor {} has taken its unique name.",

@@ -5,7 +5,7 @@ use wiber_api::{
     words::{lasting, ms, real},
 };
 
-use super::ink::{Ink, Point, TimeScale};
+use super::ink::{SvgBuilder, Point, TimeScale};
 use crate::markup::{Markup, markup};
 
 /// The height of the clients' lane, in pixels from the top.
@@ -28,7 +28,7 @@ struct Figure<'a> {
     way: &'a MessageWay,
     scale: TimeScale,
     lane_gap: f64,
-    ink: Ink,
+    ink: SvgBuilder,
     numbers: Vec<Point>,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn draw(way: &MessageWay) -> Markup {
             right: 90.0,
         },
         lane_gap: if way.lanes.len() > 3 { 58.0 } else { 72.0 },
-        ink: Ink::default(),
+        ink: SvgBuilder::default(),
         numbers: Vec::new(),
     };
     figure.diagram();

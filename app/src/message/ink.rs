@@ -9,9 +9,9 @@ use crate::markup::{Markup, markup};
 pub type Point = (f64, f64);
 
 #[derive(Default)]
-pub struct Ink(pub Markup);
+pub struct SvgBuilder(pub Markup);
 
-impl Ink {
+impl SvgBuilder {
     pub fn push(&mut self, markup: &Markup) {
         self.0.push(markup);
     }

@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::{address::Side, feed::feed};
 use crate::{
-    conversation::{OneConversation, Seat, mark_read},
+    conversation::{OneConversation, MessengerContext, mark_read},
     reactive::{each_name, memo},
     reconnect::retry_pause,
     ui::{controls::note, parts::link},
@@ -57,7 +57,7 @@ fn open(side: Side, person: String, topic: String) -> AnyView {
             .unwrap_or_default()
     });
     let sorted = sorted_topic(&topic);
-    let seat = Seat {
+    let seat = MessengerContext {
         number: side.number,
         person: StoredValue::new(person),
         other,
@@ -71,7 +71,7 @@ fn open(side: Side, person: String, topic: String) -> AnyView {
 }
 
 /// Marks the seen messages as read, one request at a time and until it succeeds or is refused. Returns the last failure.
-fn mark_seen(seat: Seat, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
+fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
     let (failure, is_marking, marked) = (
         RwSignal::new(String::new()),
         RwSignal::new(false),

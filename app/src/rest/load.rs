@@ -77,7 +77,7 @@ pub fn load<T: DeserializeOwned + Send + Sync>(
 }
 
 /// Takes a changed answer, and whether it is the first one for its path.
-type Take = Box<dyn Fn(Option<&Answer>, bool) + Send + Sync>;
+type OnAnswer = Box<dyn Fn(Option<&Answer>, bool) + Send + Sync>;
 
 #[derive(Default)]
 struct Requests {
@@ -89,7 +89,7 @@ struct Requests {
 }
 
 /// The part of [`load`] that is compiled only once. Returns the signal that causes a reload, and the state of the requests.
-fn keep_loaded(refresh: Refresh, path: Memo<String>, take: Take) -> (RwSignal<u32>, StoredValue<Requests>) {
+fn keep_loaded(refresh: Refresh, path: Memo<String>, take: OnAnswer) -> (RwSignal<u32>, StoredValue<Requests>) {
     let first_path = path.get_untracked();
     let first = (!first_path.is_empty())
         .then(|| rendered::answer(&first_path))

@@ -11,7 +11,7 @@ use super::{
     lines::{Counts, Lines},
 };
 use crate::{
-    cluster::{badge::named_badge, facts::Facts},
+    cluster::{badge::named_badge, facts::ClusterSignals},
     live::{Live, use_live},
     reactive::{derived, memo},
     reconnect::Link,
@@ -77,7 +77,7 @@ impl Screen {
     }
 }
 
-pub(super) fn terminal(id: &str, settings: Settings, facts: Facts) -> AnyView {
+pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> AnyView {
     let screen = Screen {
         id: StoredValue::new(id.to_owned()),
         live: use_live(),

@@ -10,7 +10,7 @@ use super::scale::Scale;
 
 /// One flat part of the step line, from the clock offset `from_ms` to `to_ms`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Step {
+pub struct Plateau {
     pub from_ms: f64,
     pub to_ms: f64,
     /// The number of clocks whose interval contains this range.
@@ -19,7 +19,7 @@ pub struct Step {
 
 /// Returns the steps from `lo_ms` to `hi_ms`, in ascending order and without gaps. A new step begins wherever one of
 /// the `intervals` starts or ends.
-pub fn steps(intervals: &[(f64, f64)], lo_ms: f64, hi_ms: f64) -> Vec<Step> {
+pub fn steps(intervals: &[(f64, f64)], lo_ms: f64, hi_ms: f64) -> Vec<Plateau> {
     let mut edges: Vec<f64> = intervals
         .iter()
         .flat_map(|(from, to)| [*from, *to])
@@ -44,7 +44,7 @@ pub fn steps(intervals: &[(f64, f64)], lo_ms: f64, hi_ms: f64) -> Vec<Step> {
     edges
         .windows(2)
         .filter(|pair| pair[1] > pair[0])
-        .map(|pair| Step {
+        .map(|pair| Plateau {
             from_ms: pair[0],
             to_ms: pair[1],
             count: count(f64::midpoint(pair[0], pair[1])),
@@ -53,7 +53,7 @@ pub fn steps(intervals: &[(f64, f64)], lo_ms: f64, hi_ms: f64) -> Vec<Step> {
 }
 
 /// Returns the step with the highest count. If several steps have this count, returns the first of them.
-pub fn highest(steps: &[Step]) -> Option<Step> {
+pub fn highest(steps: &[Plateau]) -> Option<Plateau> {
     steps
         .iter()
         .copied()
@@ -61,7 +61,7 @@ pub fn highest(steps: &[Step]) -> Option<Step> {
 }
 
 /// Returns the SVG path of the step line, in a box of width 100 and height `most`. A count of zero is at the bottom.
-pub fn path(steps: &[Step], scale: Scale, most: usize) -> String {
+pub fn path(steps: &[Plateau], scale: Scale, most: usize) -> String {
     let mut path = String::new();
     for step in steps {
         let y = most.saturating_sub(step.count);

@@ -14,7 +14,7 @@ use web_sys::{Element, IntersectionObserver, IntersectionObserverEntry, ResizeOb
 
 pub(super) use self::download::download;
 use super::{
-    pace::{Pace, news},
+    pace::{RateLimit, news},
     state::State,
 };
 use crate::reactive::memo;
@@ -41,7 +41,7 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     url::keep_settled(state);
 }
 
-/// Redraws at once when the user changes something, and as [`Pace`] allows when events arrive.
+/// Redraws at once when the user changes something, and as [`RateLimit`] allows when events arrive.
 fn redraw_on_change(state: State, is_running: Memo<bool>) {
     Effect::new(move |_| {
         state.address.track();
@@ -52,7 +52,7 @@ fn redraw_on_change(state: State, is_running: Memo<bool>) {
         }
         state.redraw();
     });
-    let (pace, is_waiting) = (StoredValue::new(Pace::default()), StoredValue::new(false));
+    let (pace, is_waiting) = (StoredValue::new(RateLimit::default()), StoredValue::new(false));
     let newest = move || {
         state
             .live()

@@ -17,13 +17,13 @@ use wiber_protocol::{
 
 use super::{
     address::{Address, Moment},
-    figure::{Figure, LaneLine, Marks, Spot},
+    figure::{Figure, LaneLine, Marks, EventPosition},
     labels::{LabelLayout, Rect},
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
     numbering::Numbering,
     routine,
-    scale::{Places, Scale},
+    scale::{XPositions, Scale},
     tell::role_in,
     trace::{EventId, Relation, Trace},
     window, writing,
@@ -85,7 +85,7 @@ struct Drawing<'a> {
     xs: Vec<i64>,
     /// The relation of each event of `trace` to the selected event.
     relations: Option<Vec<Relation>>,
-    places: Places<'a>,
+    places: XPositions<'a>,
     /// The cluster times of the first and the last drawn event.
     period_us: (i64, i64),
     /// Whether no later event passes the filter.
@@ -294,17 +294,17 @@ impl Drawing<'_> {
         path
     }
 
-    fn spots(&self) -> Vec<Spot> {
+    fn spots(&self) -> Vec<EventPosition> {
         let spot = |place: usize| {
             let (event, (x, y)) = (self.trace.events[place], self.point(place)?);
-            Some(Spot {
+            Some(EventPosition {
                 event: event.clone(),
                 lane: self.lane_of(&event.node)?,
                 x,
                 y,
             })
         };
-        let mut spots: Vec<Spot> = (0..self.xs.len()).filter_map(spot).collect();
+        let mut spots: Vec<EventPosition> = (0..self.xs.len()).filter_map(spot).collect();
         sort_by_key(&mut spots, |spot| spot.event.corrected_us);
         spots
     }

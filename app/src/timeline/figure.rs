@@ -5,7 +5,7 @@ use wiber_protocol::event::TraceEvent;
 
 use super::{
     labels::Line,
-    lanes::{LaneState, Stretch},
+    lanes::{LaneState, LaneSection},
     marks::Mark,
     numbering::Numbering,
     trace::{EventId, Relation},
@@ -36,13 +36,13 @@ pub struct DrawnArrow {
 
 /// A message of which only one end is known, the send or the receive. It is drawn as half an arrow.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stub {
+pub struct HalfArrow {
     pub path: String,
-    pub end: StubEnd,
+    pub end: HalfArrowEnd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StubEnd {
+pub enum HalfArrowEnd {
     /// The message was sent. It may still be on its way, or its receive may be outside the diagram.
     InFlight,
     /// The message was sent, but the receiver did not record it in time. It counts as lost.
@@ -64,7 +64,7 @@ pub struct LaneLine {
     pub name: String,
     pub y: i64,
     pub state: LaneState,
-    pub stretches: Vec<Stretch>,
+    pub stretches: Vec<LaneSection>,
 }
 
 /// All marks of events with the same shape and the same shade, as one SVG path.
@@ -78,7 +78,7 @@ pub struct Marks {
 
 /// A drawn event and its position.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Spot {
+pub struct EventPosition {
     pub event: TraceEvent,
     pub lane: usize,
     pub x: f64,
@@ -134,13 +134,13 @@ pub struct Figure {
     pub writes: String,
     pub hops: Option<Hops>,
     pub arrows: Vec<DrawnArrow>,
-    pub stubs: Vec<Stub>,
+    pub stubs: Vec<HalfArrow>,
     pub marks: Vec<Marks>,
     pub labels: Vec<Label>,
     pub ticks: Vec<Tick>,
     pub numbering: Numbering,
     /// The drawn events, ordered by cluster time.
-    pub spots: Vec<Spot>,
+    pub spots: Vec<EventPosition>,
     /// The selected event, if it is known. It may be outside the diagram.
     pub selected: Option<TraceEvent>,
     /// The least number of events between the drawn ones that the trace lacks.
@@ -150,7 +150,7 @@ pub struct Figure {
 }
 
 impl Figure {
-    pub fn spot(&self, id: &EventId) -> Option<&Spot> {
+    pub fn spot(&self, id: &EventId) -> Option<&EventPosition> {
         self.spots.iter().find(|spot| id.is(&spot.event))
     }
 

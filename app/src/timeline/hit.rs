@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{
-    figure::{DrawnArrow, Figure, Spot, rounded},
+    figure::{DrawnArrow, Figure, EventPosition, rounded},
     labels::Line,
     trace::EventId,
 };
@@ -60,7 +60,7 @@ fn distance_to(line: &Line, x: f64, y: f64) -> f64 {
 }
 
 /// Returns the event nearest to `from` on the next lane with events: below if `side` is `Greater`, above if `Less`.
-pub fn across<'a>(figure: &'a Figure, from: &EventId, side: Ordering) -> Option<&'a Spot> {
+pub fn across<'a>(figure: &'a Figure, from: &EventId, side: Ordering) -> Option<&'a EventPosition> {
     let here = figure.spot(from)?;
     let beside = figure
         .spots

@@ -73,7 +73,7 @@ impl LaneState {
 
 /// A section of a lane in which the node's state does not change. It reaches from pixel `from` to pixel `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stretch {
+pub struct LaneSection {
     pub from: i64,
     pub to: i64,
     pub state: LaneState,
@@ -86,7 +86,7 @@ pub fn stretches(
     known: &[&TraceEvent],
     x_of: &dyn Fn(&TraceEvent) -> i64,
     (left, right): (i64, i64),
-) -> Vec<Stretch> {
+) -> Vec<LaneSection> {
     let mut changes = vec![(left, LaneState::Unknown)];
     let mut last: Option<&TraceEvent> = None;
     // Whether another node became the leader after this node's last event.
@@ -118,13 +118,13 @@ pub fn stretches(
         changes.push((last.map_or(left, x_of), LaneState::Silent));
     }
     fill_unknown(&mut changes, lane.role);
-    let mut stretches: Vec<Stretch> = Vec::new();
+    let mut stretches: Vec<LaneSection> = Vec::new();
     for (place, (from, state)) in changes.iter().enumerate() {
         // If the node's clock went back, the next section may begin before this one. This section is then left out.
         let to = changes.get(place + 1).map_or(right, |next| next.0).max(*from);
         match stretches.last_mut() {
             Some(before) if before.state == *state => before.to = to,
-            _ if to > *from => stretches.push(Stretch {
+            _ if to > *from => stretches.push(LaneSection {
                 from: *from,
                 to,
                 state: *state,

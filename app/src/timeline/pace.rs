@@ -19,12 +19,12 @@ const SETTLED_US: i64 = 1_100_000;
 
 /// A rate limit by the generic cell rate algorithm.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pace {
+pub struct RateLimit {
     /// When the next drawing would be due at the steady rate.
     due_ms: f64,
 }
 
-impl Pace {
+impl RateLimit {
     /// Reserves the next drawing, and returns how many milliseconds it has to wait.
     pub fn reserve(&mut self, now_ms: f64) -> f64 {
         let wait_ms = (self.due_ms - BURST * STEADY_MS - now_ms).max(0.0);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_burst_is_drawn_at_once_and_steady_load_twice_a_second() {
-        let (mut pace, mut now_ms) = (Pace::default(), 0.0);
+        let (mut pace, mut now_ms) = (RateLimit::default(), 0.0);
         let times = [(); 9].map(|()| {
             now_ms += pace.reserve(now_ms);
             rounded(now_ms)

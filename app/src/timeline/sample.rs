@@ -183,7 +183,7 @@ impl Sample {
 
 /// One step of a randomly generated trace.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum RandomEvent {
     Publish(usize, usize),
     Election(usize),
     Heartbeats(usize, usize),
@@ -193,31 +193,31 @@ pub(super) enum Step {
     Wait(i64),
 }
 
-pub(super) fn script() -> impl Strategy<Value = Vec<Step>> {
+pub(super) fn script() -> impl Strategy<Value = Vec<RandomEvent>> {
     let step = prop_oneof![
-        (0..3_usize, 0..3_usize).prop_map(|(taker, leader)| Step::Publish(taker, leader)),
-        (0..3_usize).prop_map(Step::Election),
-        (0..3_usize, 1..4_usize).prop_map(|(leader, rounds)| Step::Heartbeats(leader, rounds)),
-        (0..3_usize, 0..2_usize).prop_map(|(from, to)| Step::Rpc(from, to)),
-        (0..3_usize).prop_map(Step::Lost),
-        (0..3_usize).prop_map(Step::Mark),
-        (0..2_000_000_i64).prop_map(Step::Wait),
+        (0..3_usize, 0..3_usize).prop_map(|(taker, leader)| RandomEvent::Publish(taker, leader)),
+        (0..3_usize).prop_map(RandomEvent::Election),
+        (0..3_usize, 1..4_usize).prop_map(|(leader, rounds)| RandomEvent::Heartbeats(leader, rounds)),
+        (0..3_usize, 0..2_usize).prop_map(|(from, to)| RandomEvent::Rpc(from, to)),
+        (0..3_usize).prop_map(RandomEvent::Lost),
+        (0..3_usize).prop_map(RandomEvent::Mark),
+        (0..2_000_000_i64).prop_map(RandomEvent::Wait),
     ];
     prop::collection::vec(step, 0..25)
 }
 
-pub(super) fn play(steps: &[Step]) -> Sample {
+pub(super) fn play(steps: &[RandomEvent]) -> Sample {
     let mut sample = Sample::default();
     let other = |node: usize, skip: usize| NODES[(node + 1 + skip) % 3];
     for (index, step) in (1_u64..).zip(steps) {
         match *step {
-            Step::Publish(taker, leader) => sample.publish(NODES[taker], NODES[leader], index),
-            Step::Election(node) => sample.election(NODES[node], &[other(node, 0), other(node, 1)]),
-            Step::Heartbeats(leader, rounds) => sample.heartbeats(NODES[leader], rounds),
-            Step::Rpc(from, to) => sample.rpc(NODES[from], other(from, to), RpcKind::Append),
-            Step::Lost(node) => _ = sample.lost(NODES[node], other(node, 0), RpcKind::Vote),
-            Step::Mark(node) => _ = sample.entry(NODES[node], EventKind::Append, index),
-            Step::Wait(us) => sample.wait_us(us),
+            RandomEvent::Publish(taker, leader) => sample.publish(NODES[taker], NODES[leader], index),
+            RandomEvent::Election(node) => sample.election(NODES[node], &[other(node, 0), other(node, 1)]),
+            RandomEvent::Heartbeats(leader, rounds) => sample.heartbeats(NODES[leader], rounds),
+            RandomEvent::Rpc(from, to) => sample.rpc(NODES[from], other(from, to), RpcKind::Append),
+            RandomEvent::Lost(node) => _ = sample.lost(NODES[node], other(node, 0), RpcKind::Vote),
+            RandomEvent::Mark(node) => _ = sample.entry(NODES[node], EventKind::Append, index),
+            RandomEvent::Wait(us) => sample.wait_us(us),
         }
     }
     sample

@@ -102,7 +102,7 @@ pub struct Scale {
 
 /// The horizontal positions in one drawing, in pixels.
 #[derive(Clone, Debug, Default)]
-pub struct Places<'a> {
+pub struct XPositions<'a> {
     /// The time on the axis and the position of each event, from left to right.
     pub columns: Vec<(i64, i64)>,
     pub folds: Vec<Fold<'a>>,
@@ -115,8 +115,8 @@ impl Scale {
     }
 
     /// Places `events`, which must be ordered by the axis, so that the last one is at `right`.
-    pub fn place<'a>(self, events: &[&'a TraceEvent], right: i64) -> Places<'a> {
-        let mut places = Places::default();
+    pub fn place<'a>(self, events: &[&'a TraceEvent], right: i64) -> XPositions<'a> {
+        let mut places = XPositions::default();
         let mut x = right - self.width(events);
         let mut last = None;
         for &after in events {
@@ -162,7 +162,7 @@ impl Scale {
     }
 }
 
-impl Places<'_> {
+impl XPositions<'_> {
     /// Returns the position of the first event at or after the time `value`, or else of the last event.
     pub fn x_at(&self, value: i64) -> i64 {
         let next = self.columns.partition_point(|column| column.0 < value);

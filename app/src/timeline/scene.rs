@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use wiber_api::words::real;
 
 use super::{
-    figure::{Band, Cone, DrawnArrow, Figure, StubEnd, rounded},
+    figure::{Band, Cone, DrawnArrow, Figure, HalfArrowEnd, rounded},
     lanes::LaneState,
     marks::{Mark, circle},
     trace::{EventId, Relation},
@@ -168,9 +168,9 @@ fn messages<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
     }
     for stub in &figure.stubs {
         let class = match stub.end {
-            StubEnd::InFlight => "stub",
-            StubEnd::Lost => "stub lost",
-            StubEnd::Unsent => "stub unsent",
+            HalfArrowEnd::InFlight => "stub",
+            HalfArrowEnd::Lost => "stub lost",
+            HalfArrowEnd::Unsent => "stub unsent",
         };
         items.push(path(class, &stub.path));
     }

@@ -102,7 +102,7 @@ pub struct Trace<'a> {
 
 /// The sends and receives of one RPC message, as indexes into [`Trace::events`].
 #[derive(Default)]
-struct Ends {
+struct SendsAndReceives {
     sends: Vec<usize>,
     receives: Vec<usize>,
 }
@@ -171,7 +171,7 @@ impl<'a> Trace<'a> {
 }
 
 fn pair(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
-    let mut messages: HashMap<(RpcKind, Leg, &str), Ends> = HashMap::new();
+    let mut messages: HashMap<(RpcKind, Leg, &str), SendsAndReceives> = HashMap::new();
     let mut unpaired = Vec::new();
     for (place, event) in events.iter().enumerate() {
         let is_send = match event.kind {

@@ -10,10 +10,10 @@ use wiber_protocol::{
 };
 
 use super::{
-    figure::{DrawnArrow, Spot, Tick},
+    figure::{DrawnArrow, EventPosition, Tick},
     labels::{Candidate, LabelLayout, Rect},
     numbering::Numbering,
-    scale::{Axis, Places},
+    scale::{Axis, XPositions},
     tell::{role_in, with_node_names},
 };
 
@@ -153,7 +153,7 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &
 }
 
 /// Names each base of the Lamport times at the height `top`, near the first event that counts from that base.
-pub fn bases(layout: &mut LabelLayout, spots: &[Spot], numbering: &Numbering, top: f64) -> Vec<Label> {
+pub fn bases(layout: &mut LabelLayout, spots: &[EventPosition], numbering: &Numbering, top: f64) -> Vec<Label> {
     let shown = numbering.0.iter().enumerate().filter(|_| numbering.is_relative());
     shown
         .filter_map(|(place, base)| {
@@ -186,7 +186,7 @@ pub fn bases(layout: &mut LabelLayout, spots: &[Spot], numbering: &Numbering, to
 /// Places notes about faults, role changes and votes beside the lanes, and the notes of `routine` work.
 pub fn notes(
     layout: &mut LabelLayout,
-    spots: &[Spot],
+    spots: &[EventPosition],
     names: &[(String, String)],
     routine: &[(&TraceEvent, String)],
 ) -> Vec<Label> {
@@ -199,7 +199,7 @@ pub fn notes(
         EventKind::Apply => Some(5),
         _ => None,
     };
-    let mut told: Vec<(u8, &Spot, &TraceEvent)> = spots
+    let mut told: Vec<(u8, &EventPosition, &TraceEvent)> = spots
         .iter()
         .filter_map(|spot| Some((rank(spot.event.kind)?, spot, &spot.event)))
         .collect();
@@ -269,7 +269,7 @@ fn note_text(event: &TraceEvent, names: &[(String, String)]) -> Option<String> {
 }
 
 /// Returns the numbers below the axis, as many as fit into a diagram that ends at `right`.
-pub fn ticks(places: &Places<'_>, axis: Axis, right: i64, numbering: &Numbering) -> Vec<Tick> {
+pub fn ticks(places: &XPositions<'_>, axis: Axis, right: i64, numbering: &Numbering) -> Vec<Tick> {
     let longest = places
         .columns
         .last()

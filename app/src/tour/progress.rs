@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::node_state::ClusterSummary;
 
-use super::scenes::{Scene, Seen, Step};
+use super::scenes::{Scene, Observations, AwaitedEvent};
 use crate::{
     conversation::OpenConversation,
     live::{Live, use_live},
@@ -13,9 +13,9 @@ use crate::{
 
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
-    pub seen: Memo<Seen>,
+    pub seen: Memo<Observations>,
     /// What the open scene waits for.
-    pub step: Memo<Step>,
+    pub step: Memo<AwaitedEvent>,
     /// The result of each finished scene.
     pub results: RwSignal<[Option<String>; Scene::ALL.len()]>,
 }
@@ -26,23 +26,23 @@ impl Progress {
         let seen = memo(move || seen(live, conversation));
         let results = RwSignal::new([const { None }; Scene::ALL.len()]);
         // A finished scene stays finished while it is open. Opening it again starts it over.
-        let state = Memo::new(move |before: Option<&(Scene, Option<String>, Step)>| {
+        let state = Memo::new(move |before: Option<&(Scene, Option<String>, AwaitedEvent)>| {
             let scene = scene.get();
             let victim = match before.filter(|before| before.0 == scene) {
-                Some(done @ (.., Step::Done(_))) => return done.clone(),
-                Some((.., Step::Kill(id))) => Some(id.clone()),
+                Some(done @ (.., AwaitedEvent::Done(_))) => return done.clone(),
+                Some((.., AwaitedEvent::Kill(id))) => Some(id.clone()),
                 Some((_, victim, _)) => victim.clone(),
                 None => None,
             };
             let step = match Cause::of(live) {
-                Some(Cause::Lost) => Step::Wait("Waiting for the gateway."),
-                Some(Cause::Paused) => Step::Wait("The page is paused. Resume it to go on."),
+                Some(Cause::Lost) => AwaitedEvent::Wait("Waiting for the gateway."),
+                Some(Cause::Paused) => AwaitedEvent::Wait("The page is paused. Resume it to go on."),
                 None => seen.with(|seen| scene.step(seen, victim.as_deref())),
             };
             (scene, victim, step)
         });
         Effect::new(move |_| {
-            if let (scene, _, Step::Done(result)) = state.get() {
+            if let (scene, _, AwaitedEvent::Done(result)) = state.get() {
                 results.update(|results| results[scene as usize] = Some(result));
             }
         });
@@ -54,9 +54,9 @@ impl Progress {
     }
 }
 
-fn seen(live: Live, conversation: OpenConversation) -> Seen {
+fn seen(live: Live, conversation: OpenConversation) -> Observations {
     let (stored, has_unconfirmed) = conversation.own_messages().unwrap_or_default();
-    Seen {
+    Observations {
         cluster: ClusterSummary::of_nodes(&live.nodes()),
         stored,
         has_unconfirmed,

@@ -18,7 +18,7 @@ pub(super) enum Scene {
 
 /// What the tour knows about the cluster and about the messages that this page has sent.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct Observations {
     pub cluster: ClusterSummary,
     /// The offset of the newest stored message of this page.
     pub stored: Option<u64>,
@@ -27,7 +27,7 @@ pub(super) struct Seen {
 
 /// What a scene waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum AwaitedEvent {
     Start,
     Publish,
     Kill(String),
@@ -96,7 +96,7 @@ impl Scene {
     }
 
     /// Returns what the scene waits for now. `victim` is the node that the scene last asked to kill.
-    pub(super) fn step(self, seen: &Seen, victim: Option<&str>) -> Step {
+    pub(super) fn step(self, seen: &Observations, victim: Option<&str>) -> AwaitedEvent {
         let cluster = &seen.cluster;
         let (term, can_start) = (cluster.term, !cluster.startable.is_empty());
         let leader = cluster.leader.as_deref().filter(|_| cluster.has_quorum());
@@ -104,61 +104,61 @@ impl Scene {
             !cluster.has_quorum() && !cluster.alive.is_empty() && cluster.running.len() < cluster.nodes.len();
         match (self, leader) {
             (Self::KillLeader | Self::LoseMajority | Self::PublishInVain, _) if cluster.voters < 3 => {
-                Step::Done("To try this, you need a cluster of at least three nodes.".into())
+                AwaitedEvent::Done("To try this, you need a cluster of at least three nodes.".into())
             }
-            (Self::LoseMajority, _) if is_minority => Step::Done(format!(
+            (Self::LoseMajority, _) if is_minority => AwaitedEvent::Done(format!(
                 "With {} of {} nodes, nobody can win an election: it takes {} votes.",
                 cluster.alive.len(),
                 cluster.voters,
                 cluster.majority()
             )),
             (Self::PublishInVain, _) if is_minority && seen.has_unconfirmed => {
-                Step::Done("No acknowledgement came. The page kept your message, to send it again.".into())
+                AwaitedEvent::Done("No acknowledgement came. The page kept your message, to send it again.".into())
             }
-            (Self::PublishInVain, _) if is_minority => Step::Publish,
-            (Self::Start | Self::Recover, _) if can_start => Step::Start,
-            (_, None) if can_start && !cluster.has_quorum() => Step::Start,
-            (_, None) => Step::Wait("Waiting for a majority to elect a leader."),
-            (Self::Start, Some(leader)) => Step::Done(elected(leader, seen)),
+            (Self::PublishInVain, _) if is_minority => AwaitedEvent::Publish,
+            (Self::Start | Self::Recover, _) if can_start => AwaitedEvent::Start,
+            (_, None) if can_start && !cluster.has_quorum() => AwaitedEvent::Start,
+            (_, None) => AwaitedEvent::Wait("Waiting for a majority to elect a leader."),
+            (Self::Start, Some(leader)) => AwaitedEvent::Done(elected(leader, seen)),
             (Self::Publish | Self::Recover, _) if seen.has_unconfirmed => {
-                Step::Wait("Waiting for the acknowledgement.")
+                AwaitedEvent::Wait("Waiting for the acknowledgement.")
             }
-            (Self::Publish, _) => seen.stored.map_or(Step::Publish, |offset| {
-                Step::Done(format!(
+            (Self::Publish, _) => seen.stored.map_or(AwaitedEvent::Publish, |offset| {
+                AwaitedEvent::Done(format!(
                     "A majority stored your message at offset {}.",
                     grouped(offset)
                 ))
             }),
             (Self::KillLeader, Some(leader)) if victim.is_some_and(|victim| victim != leader) => {
-                Step::Done(elected(leader, seen))
+                AwaitedEvent::Done(elected(leader, seen))
             }
-            (Self::KillLeader, _) if cluster.verdict.may_fail == 0 && can_start => Step::Start,
+            (Self::KillLeader, _) if cluster.verdict.may_fail == 0 && can_start => AwaitedEvent::Start,
             (Self::KillLeader, _) if cluster.verdict.may_fail == 0 => {
-                Step::Wait("Waiting for the other nodes.")
+                AwaitedEvent::Wait("Waiting for the other nodes.")
             }
-            (Self::Recover, _) if !cluster.lost.is_empty() => Step::Wait("Waiting for the other nodes."),
+            (Self::Recover, _) if !cluster.lost.is_empty() => AwaitedEvent::Wait("Waiting for the other nodes."),
             (Self::Recover, Some(leader)) => {
                 let message = seen
                     .stored
                     .map(|offset| format!(" Your message is stored once, at offset {}.", grouped(offset)));
-                Step::Done(format!(
+                AwaitedEvent::Done(format!(
                     "All nodes run, and {leader} won term {term}.{}",
                     message.unwrap_or_default()
                 ))
             }
             (Self::KillLeader | Self::LoseMajority | Self::PublishInVain, Some(leader)) => {
-                Step::Kill(leader.to_owned())
+                AwaitedEvent::Kill(leader.to_owned())
             }
         }
     }
 }
 
-fn elected(leader: &str, seen: &Seen) -> String {
+fn elected(leader: &str, seen: &Observations) -> String {
     let term = seen.cluster.term;
     format!("{leader} became the leader of term {term}, because a majority voted for it.")
 }
 
-impl Step {
+impl AwaitedEvent {
     pub(super) fn words(&self) -> String {
         match self {
             Self::Start => "Start the nodes that do not run.".to_owned(),
@@ -190,11 +190,11 @@ mod tests {
         view::NodeView,
     };
 
-    fn step(scene: Scene, nodes: &[NodeView], victim: Option<&str>) -> Step {
+    fn step(scene: Scene, nodes: &[NodeView], victim: Option<&str>) -> AwaitedEvent {
         scene.step(
-            &Seen {
+            &Observations {
                 cluster: ClusterSummary::of_nodes(nodes),
-                ..Seen::default()
+                ..Observations::default()
             },
             victim,
         )
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn every_scene_first_starts_a_stopped_cluster() {
         for scene in Scene::ALL {
-            assert_eq!(step(scene, &["n1", "n2", "n3"].map(blank), None), Step::Start);
+            assert_eq!(step(scene, &["n1", "n2", "n3"].map(blank), None), AwaitedEvent::Start);
         }
     }
 
@@ -214,8 +214,8 @@ mod tests {
             live("n2", Role::Follower, 8),
             gone("n3", true),
         ];
-        assert_eq!(step(Scene::KillLeader, &two, None), Step::Start);
-        assert!(matches!(step(Scene::KillLeader, &two, Some("n3")), Step::Done(_)));
+        assert_eq!(step(Scene::KillLeader, &two, None), AwaitedEvent::Start);
+        assert!(matches!(step(Scene::KillLeader, &two, Some("n3")), AwaitedEvent::Done(_)));
         let mut bridged = [two[0].clone(), two[1].clone(), live("n3", Role::Follower, 8)];
         cut(&mut bridged, 1, "n3");
         assert_eq!(step(Scene::KillLeader, &bridged, None).button(), None);

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use wiber_protocol::{config::FileSummary, ids::RaftId, membership::Membership, rpc::Response};
 
 pub(crate) use self::differences::Comparison;
-use self::rule::Voice;
+use self::rule::MemberConfig;
 
 /// A member whose last answer is older than this counts as silent.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ impl File {
 }
 
 /// The last answer of a member.
-struct Heard {
+struct NewestAnswer {
     at: Instant,
     /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
     file: Option<File>,
@@ -52,7 +52,7 @@ struct Heard {
 /// This node's file, and what it knows of the other members' files.
 pub(crate) struct Agreement {
     own: Mutex<File>,
-    heard: Mutex<BTreeMap<RaftId, Heard>>,
+    heard: Mutex<BTreeMap<RaftId, NewestAnswer>>,
     /// The `limits.max_message` that is in force. Every publish reads it.
     max_message_bytes: AtomicU64,
     /// Whether this node founded its cluster on the log of an earlier cluster, as after a restore.
@@ -107,7 +107,7 @@ impl Agreement {
             self.own().policy,
             file.map(|(summary, checksum)| File(summary, checksum)),
         );
-        let heard = Heard {
+        let heard = NewestAnswer {
             at: Instant::now(),
             kept_more: file
                 .as_ref()
@@ -118,21 +118,21 @@ impl Agreement {
     }
 
     /// Returns what is known about each member's file, and forgets former members. `own` is this node's Raft id.
-    pub(crate) fn voices(&self, membership: &Membership, own: RaftId) -> BTreeMap<RaftId, Voice> {
+    pub(crate) fn voices(&self, membership: &Membership, own: RaftId) -> BTreeMap<RaftId, MemberConfig> {
         let (own_file, mut heard) = (self.own(), self.heard.lock());
         heard.retain(|id, _| membership.members.contains_key(id));
         let voice = |id: RaftId| {
             if id == own {
-                return Voice::Says(own_file.clone());
+                return MemberConfig::Says(own_file.clone());
             }
             let Some(heard) = heard.get(&id) else {
-                return Voice::Silent;
+                return MemberConfig::Silent;
             };
             match (&heard.file, heard.at.elapsed() < ANSWER_LIFETIME) {
-                (Some(file), true) => Voice::Says(file.0.clone()),
-                (None, true) => Voice::Older,
-                (Some(file), false) if heard.kept_more => Voice::KeptMore(file.0.clone()),
-                (_, false) => Voice::Silent,
+                (Some(file), true) => MemberConfig::Says(file.0.clone()),
+                (None, true) => MemberConfig::Older,
+                (Some(file), false) if heard.kept_more => MemberConfig::KeptMore(file.0.clone()),
+                (_, false) => MemberConfig::Silent,
             }
         };
         membership.members.keys().map(|id| (*id, voice(*id))).collect()

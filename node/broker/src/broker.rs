@@ -36,7 +36,7 @@ use wiber_telemetry::audit::Audit;
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
-    delivery::{compat::Coordinators, pulls::Turns},
+    delivery::{compat::Coordinators, pulls::WatchPermits},
     jetstream::{
         batches::Batches,
         routes::{RouteCache, Routes},
@@ -46,7 +46,7 @@ use crate::{
     refusal::Unavailable,
     replica::{Replica, ReplicaCell},
     report::status::{StatusBoard, StatusSource},
-    rpc::{link::Local, links::Links, names::Names},
+    rpc::{link::LocalNode, links::Links, names::Names},
     write::Stamper,
 };
 
@@ -81,7 +81,7 @@ pub struct Broker {
     join_only: bool,
     expected_cluster: Option<ClusterId>,
     given_up_entry: Option<u64>,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     links: Arc<Links>,
     names: Arc<Names>,
     pub(crate) replica: ReplicaCell,
@@ -93,7 +93,7 @@ pub struct Broker {
     stamper: Arc<Stamper>,
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
-    pull_turns: Turns,
+    pull_turns: WatchPermits,
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,

@@ -28,7 +28,7 @@ pub(crate) mod watch;
 
 pub use self::{
     jobs::{Job, OnSend},
-    members::{Feed, Membership, MembershipEnd, News},
+    members::{Feed, Membership, MembershipEnd, MemberOutput},
     pulls::Pulled,
     receipts::{ReceiptText, Receipts},
     waits::WaitError,

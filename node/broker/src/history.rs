@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use wiber_protocol::ids::{LogId, RaftId};
 use wiber_state::mutant::{self, Mutant};
 
-use self::{deleted::DeletedEntries, standing::Standing};
+use self::{deleted::DeletedEntries, standing::MajorityVerdict};
 use crate::{
     platform::runtime,
     raft::{LogStore, PeerCheck},
@@ -69,14 +69,14 @@ pub(crate) struct Histories {
 /// The outcome of a conflict between the members' committed logs: whether this node stays in service, and a message for
 /// the operator.
 pub(crate) struct Conclusion {
-    pub(crate) standing: Standing,
+    pub(crate) standing: MajorityVerdict,
     /// The message for the operator. It says how the logs differ, which data only this node has, and what to do.
     pub(crate) text: String,
 }
 
 impl Conclusion {
     pub(crate) fn is_outvoted(&self) -> bool {
-        matches!(self.standing, Standing::Outvoted(_))
+        matches!(self.standing, MajorityVerdict::Outvoted(_))
     }
 }
 
@@ -95,7 +95,7 @@ impl Histories {
     /// Returns a warning about members with a different log, if this node stays in service without them.
     pub(crate) fn warning(&self) -> Option<String> {
         let conclusion = self.conclusion.read();
-        let goes_on = |conclusion: &&Conclusion| matches!(conclusion.standing, Standing::Supported(_));
+        let goes_on = |conclusion: &&Conclusion| matches!(conclusion.standing, MajorityVerdict::Supported(_));
         conclusion
             .as_ref()
             .filter(goes_on)

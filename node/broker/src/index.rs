@@ -43,7 +43,7 @@ use wiber_folder::{
     data_dir::CUT,
 };
 use wiber_state::{
-    Packer, Purpose, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot,
+    Packer, SumPurpose, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot,
     StateLimits, Tables, WindowLimits,
 };
 
@@ -72,7 +72,7 @@ pub(crate) struct Index {
     limits: StateLimits,
     /// The log that damaged segments are rebuilt from.
     log: Log,
-    writing: Mutex<Written>,
+    writing: Mutex<SnapshotOnDisk>,
     /// The disk space that the next snapshot may need, in bytes.
     expected_bytes: watch::Sender<u64>,
     /// The disk space that is reserved for the next snapshot now.
@@ -100,7 +100,7 @@ pub(crate) struct Index {
 
 /// The snapshot on disk, and the disk space that is reserved for the next one.
 #[derive(Default)]
-struct Written {
+struct SnapshotOnDisk {
     /// The last log index that the snapshot on disk covers. `None` if there is no snapshot.
     cut: Option<u64>,
     /// The disk space reserved for the next snapshot, in bytes. The reservation shrinks only when the log is cut while
@@ -149,7 +149,7 @@ impl Index {
     ) -> io::Result<()> {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
-            let (saved, ids) = self.state_before(at.index + 1, unsaved, Purpose::Snapshot)?;
+            let (saved, ids) = self.state_before(at.index + 1, unsaved, SumPurpose::Snapshot)?;
             let snapshot = saved.into_cut(ids, cut_entry).map_err(invalid)?;
             self.write_cut(&mut written, snapshot.encode().map_err(invalid)?)?;
         }
@@ -211,7 +211,7 @@ impl Index {
         &self,
         end: u64,
         unsaved: &[Arc<SealedSegment>],
-        purpose: Purpose,
+        purpose: SumPurpose,
     ) -> io::Result<(SavedState, Vec<Remembered>)> {
         let Snapshot {
             checkpoint,

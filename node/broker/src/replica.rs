@@ -25,7 +25,7 @@ use crate::{
         deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::Outlines,
         summary::Summary, watermark::Watermarks,
     },
-    clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
+    clock::{Clock, ClusterClock, StartTime, RunningTime, leader_clock::LeaderClock},
     history::Histories,
     index::Index,
     observe::rates::Rates,
@@ -59,7 +59,7 @@ pub struct Replica {
     pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) publisher: Publisher,
-    pub(crate) advances: Arc<crate::write::advances::Advances>,
+    pub(crate) advances: Arc<crate::write::advances::AdvanceRequests>,
     pub(crate) links: Arc<Links>,
     /// The comparisons of this node's committed log with those of the other members.
     pub(crate) histories: Arc<Histories>,
@@ -80,7 +80,7 @@ pub struct Replica {
     pub(crate) running: RunningTime,
     pub(crate) candidacy: Arc<Candidacy>,
     /// The time of the last message from a leader. `None` before the first one.
-    pub(crate) leader_heard: Mutex<Option<Mark>>,
+    pub(crate) leader_heard: Mutex<Option<StartTime>>,
     /// Whether this node is the leader but no longer gets answers from a majority. It then accepts no records.
     pub(crate) majority_lost: AtomicBool,
     /// Whether this leader has paused its heartbeats. The pause lets the other nodes elect a leader that can reach a

@@ -47,7 +47,7 @@ pub use self::{
     restoring::RestoreError,
     revoking::RevokeError,
     schedules::ScheduleError,
-    writing::{Finish, JobResult, Message, Named, Request, StepWrite, Submitted, WriteError, Writer},
+    writing::{Finish, JobResult, Message, RecordNames, Request, StepWrite, Submitted, WriteError, Writer},
 };
 use crate::{
     broker::Broker,

@@ -17,12 +17,12 @@ pub(crate) struct Progress {
     /// The size of the input in bytes, if known.
     total_bytes: Option<u64>,
     began: Instant,
-    drawn: Drawn,
+    drawn: ProgressLine,
     verb: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Drawn {
+enum ProgressLine {
     /// The progress line is disabled, for example because stderr is not a terminal.
     Never,
     NotYet,
@@ -34,7 +34,7 @@ impl Progress {
         Self {
             total_bytes: None,
             began: Instant::now(),
-            drawn: Drawn::Never,
+            drawn: ProgressLine::Never,
             verb: "published",
         }
     }
@@ -43,9 +43,9 @@ impl Progress {
     pub(crate) fn new(total_bytes: Option<u64>) -> Self {
         let is_typed = total_bytes.is_none() && io::stdin().is_terminal();
         let drawn = if io::stderr().is_terminal() && !is_typed {
-            Drawn::NotYet
+            ProgressLine::NotYet
         } else {
-            Drawn::Never
+            ProgressLine::Never
         };
         Self {
             total_bytes: total_bytes.filter(|total| *total > 0),
@@ -61,19 +61,19 @@ impl Progress {
     pub(crate) fn show(&mut self, stored: u64, read_bytes: u64) {
         let now = Instant::now();
         let last = match self.drawn {
-            Drawn::Never => return,
-            Drawn::NotYet => self.began,
-            Drawn::At(at) => at,
+            ProgressLine::Never => return,
+            ProgressLine::NotYet => self.began,
+            ProgressLine::At(at) => at,
         };
         if now - last >= REDRAW_EVERY {
-            self.drawn = Drawn::At(now);
+            self.drawn = ProgressLine::At(now);
             let text = text(self.verb, stored, now - self.began, read_bytes, self.total_bytes);
             draw(&format!("{NO_WRAP}{text}{WRAP}"));
         }
     }
 
     pub(crate) fn clear(&self) {
-        if matches!(self.drawn, Drawn::At(_)) {
+        if matches!(self.drawn, ProgressLine::At(_)) {
             draw("");
         }
     }

@@ -12,19 +12,19 @@ use wiber_protocol::{
 
 use crate::{units, when};
 
-pub(crate) type GroupValues = Named<0>;
-pub(crate) type TopicValues = Named<1>;
-pub(crate) type LaneValues = Named<2>;
+pub(crate) type GroupValues = NamedSettings<0>;
+pub(crate) type TopicValues = NamedSettings<1>;
+pub(crate) type LaneValues = NamedSettings<2>;
 
 /// The settings that a command line names.
 #[derive(Clone, Debug)]
-pub(crate) struct Named<const TABLE: usize>(pub(crate) Values);
+pub(crate) struct NamedSettings<const TABLE: usize>(pub(crate) Values);
 
-impl<const TABLE: usize> Named<TABLE> {
+impl<const TABLE: usize> NamedSettings<TABLE> {
     const FIELDS: &[Field] = [GroupPolicy::FIELDS, TopicPolicy::FIELDS, LanePolicy::FIELDS][TABLE];
 }
 
-impl<const TABLE: usize> Args for Named<TABLE> {
+impl<const TABLE: usize> Args for NamedSettings<TABLE> {
     fn augment_args(command: Command) -> Command {
         command.args(Self::FIELDS.iter().map(option))
     }
@@ -34,7 +34,7 @@ impl<const TABLE: usize> Args for Named<TABLE> {
     }
 }
 
-impl<const TABLE: usize> FromArgMatches for Named<TABLE> {
+impl<const TABLE: usize> FromArgMatches for NamedSettings<TABLE> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let named = |field: &'static Field| Some((field, matches.get_one::<Value>(field.name)?.clone()));
         Ok(Self(Values(Self::FIELDS.iter().filter_map(named).collect())))

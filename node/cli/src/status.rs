@@ -317,7 +317,7 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         return Ok(Vec::new());
     }
     let since = Instant::now();
-    let mut patience = options.wait.map(patience::Patience::new);
+    let mut patience = options.wait.map(patience::WaitLimit::new);
     loop {
         board.refresh(board::ALL_NODES_TIMEOUT).await;
         let report = Report::new(board.nodes());

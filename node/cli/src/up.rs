@@ -19,7 +19,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use wiber_protocol::config::MAX_PORT;
 
-use self::claims::Claims;
+use self::claims::ClaimedResources;
 use crate::{
     exit::usage,
     exit_codes,
@@ -128,7 +128,7 @@ impl GatewayArgs {
 }
 
 pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
-    let (binary, mut claims) = (gateway::find().map_err(usage)?, Claims::default());
+    let (binary, mut claims) = (gateway::find().map_err(usage)?, ClaimedResources::default());
     if options.keeper {
         return runtime::block_on(temporary::keep(&binary, options));
     }
@@ -145,7 +145,7 @@ pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the cluster, and the lines about its NATS ports.
-fn prepare(options: &UpOptions, claims: &mut Claims) -> anyhow::Result<(RunningCluster, String)> {
+fn prepare(options: &UpOptions, claims: &mut ClaimedResources) -> anyhow::Result<(RunningCluster, String)> {
     let folder = std::env::current_dir().context("cannot find the current folder")?;
     let data_root = options
         .data_root

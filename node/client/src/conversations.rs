@@ -11,10 +11,10 @@ use wiber_protocol::{
 use crate::{
     Client, Publish, PublishError, Published, ReadError,
     backoff::Backoff,
-    gathered::Gather,
+    gathered::Batchable,
     link::Answer,
     own_connection::{ask_node, judge},
-    read::Judged,
+    read::ReadVerdict,
     reasons::{Reason, Reasons},
     wire::Wire,
 };
@@ -136,7 +136,7 @@ impl Client {
     }
 
     /// Sends `line` on a connection of its own, where its wait delays no other command.
-    async fn ask_alone(&self, node: usize, line: &[u8]) -> Judged<(ConversationPage, Wire)> {
+    async fn ask_alone(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
         ask_node(&self.inner, node, None, line, page_of).await
     }
 }
@@ -195,7 +195,7 @@ fn page_of(line: &str) -> Option<ConversationPage> {
     }
 }
 
-impl Gather for Mark {
+impl Batchable for Mark {
     type Answer = u64;
 
     fn line(requests: &[Self]) -> Result<Vec<u8>, LineError> {

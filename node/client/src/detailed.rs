@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     Consistency, RecordDetails, Restart,
-    meter::{Held, Holding, Meter},
+    meter::{HeldMemory, Holding, Meter},
 };
 
 /// An event of a subscription or of a group member, with all fields of a record.
@@ -20,12 +20,12 @@ pub enum Detailed<E> {
 }
 
 /// An event that waits for the program, with the restart that it reports and the memory that it counts for.
-pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<Held>);
+pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<HeldMemory>);
 
 impl<E> Detailed<E> {
     pub(crate) fn queued(self, meter: Option<&Arc<dyn Meter>>) -> Queued<E> {
         let held = match (&self, meter) {
-            (Self::Record(record), Some(meter)) => Some(Held::record(meter, Holding::Queued, record)),
+            (Self::Record(record), Some(meter)) => Some(HeldMemory::record(meter, Holding::Queued, record)),
             _ => None,
         };
         (self, None, held)

@@ -53,7 +53,7 @@ pub(crate) struct Opened {
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Use {
+pub(crate) enum ConnectionPurpose {
     Reads,
     /// The connection gets a name, by which it can be revoked.
     Changes,
@@ -173,7 +173,7 @@ impl Dialer {
     }
 
     /// Connects to `node`, if it is in the client's cluster.
-    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec, used: Use) -> Result<Opened, NotOpened> {
+    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec, used: ConnectionPurpose) -> Result<Opened, NotOpened> {
         self.open_with(self.outside.connect(node), node, used).await
     }
 
@@ -182,9 +182,9 @@ impl Dialer {
         self: &Arc<Self>,
         connecting: Connecting<'_>,
         node: &NodeSpec,
-        used: Use,
+        used: ConnectionPurpose,
     ) -> Result<Opened, NotOpened> {
-        let name = (used == Use::Changes).then(|| ConnectionName::from_random(self.outside.random_u64()));
+        let name = (used == ConnectionPurpose::Changes).then(|| ConnectionName::from_random(self.outside.random_u64()));
         let greeted = greeting::greet(connecting, node, &self.options, name).await;
         if let Err(NotOpened::Unavailable(line)) = &greeted {
             self.note_refusal(line);

@@ -17,20 +17,20 @@ use crate::{Inner, ReadError, own_connection::OwnConnection};
 const QUEUED: usize = 4 * MAX_AT_ONCE;
 
 /// A request of which one command can carry many.
-pub(crate) trait Gather: Sized + Send + Sync + 'static {
+pub(crate) trait Batchable: Sized + Send + Sync + 'static {
     type Answer: Send;
 
     fn line(requests: &[Self]) -> Result<Vec<u8>, LineError>;
     fn answers(line: &str) -> Option<Vec<Self::Answer>>;
 }
 
-type Call<R> = (R, oneshot::Sender<Result<<R as Gather>::Answer, ReadError>>);
+type Call<R> = (R, oneshot::Sender<Result<<R as Batchable>::Answer, ReadError>>);
 
 /// The queue of one kind of request. Its task starts with the first call, and ends with the client.
 #[derive(Debug)]
-pub(crate) struct Gathered<R: Gather>(OnceLock<mpsc::Sender<Call<R>>>);
+pub(crate) struct Gathered<R: Batchable>(OnceLock<mpsc::Sender<Call<R>>>);
 
-impl<R: Gather> Gathered<R> {
+impl<R: Batchable> Gathered<R> {
     pub(crate) fn new() -> Self {
         Self(OnceLock::new())
     }
@@ -60,7 +60,7 @@ impl<R: Gather> Gathered<R> {
     }
 }
 
-async fn serve<R: Gather>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call<R>>) {
+async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call<R>>) {
     let (mut connection, mut calls) = (OwnConnection::default(), Vec::new());
     while queue.recv_many(&mut calls, MAX_AT_ONCE).await > 0
         && let Some(inner) = client.upgrade()
@@ -85,7 +85,7 @@ async fn serve<R: Gather>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call<R>
     }
 }
 
-async fn ask<R: Gather>(
+async fn ask<R: Batchable>(
     connection: &mut OwnConnection,
     inner: &Inner,
     requests: &[R],

@@ -42,7 +42,7 @@ use self::format::Format;
 pub(crate) use self::format::{JobVerbs, OLDER_FORMAT};
 use crate::{
     connection_error::ConnectionError,
-    dialer::{ClusterId, Dialer, NotOpened, Opened, Use},
+    dialer::{ClusterId, Dialer, NotOpened, Opened, ConnectionPurpose},
     lost::UNDECIDED,
     outside::Incoming,
     reasons::{Failure, Reason},
@@ -98,7 +98,7 @@ impl Answer {
 }
 
 /// Receives the answer to one command.
-pub(crate) type Answered = oneshot::Receiver<Result<Answer, Failure>>;
+pub(crate) type AnswerReceiver = oneshot::Receiver<Result<Answer, Failure>>;
 
 #[derive(Debug)]
 struct Request {
@@ -158,7 +158,7 @@ impl OpenName {
 
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
-    pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>, used: Use) -> Self {
+    pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>, used: ConnectionPurpose) -> Self {
         Self::open_patient(node, dialer, used, dialer.options.attempt_timeout * 2)
     }
 
@@ -166,7 +166,7 @@ impl Link {
     pub(crate) fn open_patient(
         node: &NodeSpec,
         dialer: &Arc<Dialer>,
-        used: Use,
+        used: ConnectionPurpose,
         stall_timeout: Duration,
     ) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
@@ -216,7 +216,7 @@ impl Link {
 
     /// Sends `count` commands on one connection. Returns a receiver for each answer. If the connection is lost, the
     /// node may have received only the first commands.
-    pub(crate) async fn ask_all(&self, commands: Bytes, count: usize) -> Result<Vec<Answered>, Failure> {
+    pub(crate) async fn ask_all(&self, commands: Bytes, count: usize) -> Result<Vec<AnswerReceiver>, Failure> {
         self.queue(commands, count, None, JobVerbs::Unused).await
     }
 
@@ -226,7 +226,7 @@ impl Link {
         count: usize,
         only_in: Option<ClusterId>,
         verbs: JobVerbs,
-    ) -> Result<Vec<Answered>, Failure> {
+    ) -> Result<Vec<AnswerReceiver>, Failure> {
         let (answers, answered) = (0..count).map(|_| oneshot::channel()).unzip();
         match self
             .requests
@@ -245,7 +245,7 @@ impl Link {
 }
 
 struct LinkTask {
-    used: Use,
+    used: ConnectionPurpose,
     name: Arc<OpenName>,
     records: Arc<AtomicUsize>,
     dialer: Arc<Dialer>,

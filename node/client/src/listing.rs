@@ -7,7 +7,7 @@ use wiber_protocol::line::{
 };
 
 use crate::{
-    Client, DelayedRecord, ReadError, Refusal, link::Answer, read::Judged, reasons::Reason,
+    Client, DelayedRecord, ReadError, Refusal, link::Answer, read::ReadVerdict, reasons::Reason,
     refusal::is_from_old_node,
 };
 
@@ -192,7 +192,7 @@ fn line(command: &Command<'_>) -> Result<Bytes, LineError> {
 }
 
 /// Handles an unexpected answer. A rejection fails the request. After any other answer, the next node is asked.
-fn other<T>(reply: String) -> Judged<T> {
+fn other<T>(reply: String) -> ReadVerdict<T> {
     match Reply::parse(&reply) {
         Some(Reply::Refused { .. }) => Err(ReadError::Rejected(reply)),
         _ => Ok(Err(Reason::said(&reply))),

@@ -82,13 +82,13 @@ pub(crate) fn record_bytes(record: &RecordDetails) -> usize {
 
 /// Memory that counts until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldMemory {
     meter: Arc<dyn Meter>,
     holding: Holding,
     bytes: usize,
 }
 
-impl Held {
+impl HeldMemory {
     pub(crate) fn new(meter: &Arc<dyn Meter>, holding: Holding) -> Self {
         Self {
             meter: meter.clone(),
@@ -117,7 +117,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldMemory {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -10,10 +10,10 @@ use tokio::{
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
 use crate::{
-    dialer::{Dialer, Use},
+    dialer::{Dialer, ConnectionPurpose},
     link::Link,
     reasons::Reason,
-    spare::Spare,
+    spare::IdleConnections,
 };
 
 /// A node and the connections to it.
@@ -23,7 +23,7 @@ pub(crate) struct Node {
     pub(crate) publishes: Link,
     /// The turn of the call that revokes the lost connections for all calls that wait for this node.
     pub(crate) revocation_turn: Semaphore,
-    pub(crate) spare: Spare,
+    pub(crate) spare: IdleConnections,
     /// The last answer to whether the node has the newest records, and its time. The lock is held during the question.
     pub(crate) has_newest: Mutex<Option<(Result<(), Reason>, Instant)>>,
     strong_reads: Link,
@@ -62,12 +62,12 @@ impl Nodes {
             }
             nodes.push(Arc::new(Node {
                 spec: spec.clone(),
-                publishes: Link::open(spec, dialer, Use::Changes),
+                publishes: Link::open(spec, dialer, ConnectionPurpose::Changes),
                 revocation_turn: Semaphore::new(1),
-                spare: Spare::default(),
+                spare: IdleConnections::default(),
                 has_newest: Mutex::default(),
-                strong_reads: Link::open(spec, dialer, Use::Reads),
-                local_reads: Link::open(spec, dialer, Use::Reads),
+                strong_reads: Link::open(spec, dialer, ConnectionPurpose::Reads),
+                local_reads: Link::open(spec, dialer, ConnectionPurpose::Reads),
                 is_used: watch::Sender::new(true),
             }));
         }

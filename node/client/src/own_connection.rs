@@ -6,8 +6,8 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner, ReadError, Refusal,
     connection_error::ConnectionError,
-    dialer::{ClusterId, Use},
-    read::Judged,
+    dialer::{ClusterId, ConnectionPurpose},
+    read::ReadVerdict,
     reasons::{Reason, Reasons},
     refusal::is_from_old_node,
     wire::Wire,
@@ -67,11 +67,11 @@ pub(crate) async fn ask_node<T>(
     wire: Option<Wire>,
     line: &[u8],
     parse: impl Fn(&str) -> Option<T>,
-) -> Judged<(T, Wire)> {
+) -> ReadVerdict<(T, Wire)> {
     let asking = async {
         let mut wire = match wire {
             Some(wire) => wire,
-            None => Wire::connect(inner, &inner.nodes.get(node), Use::Reads).await?,
+            None => Wire::connect(inner, &inner.nodes.get(node), ConnectionPurpose::Reads).await?,
         };
         wire.queue_line(line);
         Ok::<_, ConnectionError>((wire.next().await?, wire))
@@ -84,7 +84,7 @@ pub(crate) async fn ask_node<T>(
     })
 }
 
-pub(crate) fn judge<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> Judged<T> {
+pub(crate) fn judge<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> ReadVerdict<T> {
     if let Some(reply) = parse(line) {
         return Ok(Ok(reply));
     }

@@ -13,7 +13,7 @@ use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, ReadError, TopicError,
     attempts::{GaveUp, Outcome, Repeat},
     dialer::ClusterId,
-    gathered::Gather,
+    gathered::Batchable,
     link::Answer,
     own_connection::{OwnConnection, judge},
     refusal::is_from_old_node,
@@ -44,7 +44,7 @@ impl From<ReadError> for UserError {
 #[derive(Debug)]
 pub(crate) struct RemovalOf(String);
 
-impl Gather for RemovalOf {
+impl Batchable for RemovalOf {
     type Answer = Removal;
 
     fn line(requests: &[Self]) -> Result<Vec<u8>, LineError> {

@@ -10,7 +10,7 @@ use wiber_protocol::line::{
     RecordLine,
 };
 
-pub(crate) use self::asking::Judged;
+pub(crate) use self::asking::ReadVerdict;
 use crate::{Client, DetailedPage};
 
 /// The position at which a read starts.

@@ -77,11 +77,11 @@ impl fmt::Display for Reason {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reasons {
     /// The reasons, by the node's position in the configuration.
-    nodes: BTreeMap<usize, Noted>,
+    nodes: BTreeMap<usize, NotedErrors>,
 }
 
 #[derive(Clone, Debug)]
-struct Noted {
+struct NotedErrors {
     /// The last error after which it is unknown whether the node executed the command.
     open: Option<Reason>,
     last: Reason,
@@ -97,7 +97,7 @@ enum Rank {
     Unreached,
 }
 
-impl Noted {
+impl NotedErrors {
     fn rank(&self) -> Rank {
         match (&self.open, &self.last) {
             (Some(_), _) => Rank::Open,
@@ -119,13 +119,13 @@ impl Reasons {
     /// Stores the error of an attempt that had no effect.
     pub(crate) fn note(&mut self, node: usize, reason: Reason) {
         let open = self.nodes.remove(&node).and_then(|noted| noted.open);
-        self.nodes.insert(node, Noted { open, last: reason });
+        self.nodes.insert(node, NotedErrors { open, last: reason });
     }
 
     /// Stores the error of an attempt that may have taken effect.
     pub(crate) fn note_open(&mut self, node: usize, reason: Reason) {
         let open = Some(reason.clone());
-        self.nodes.insert(node, Noted { open, last: reason });
+        self.nodes.insert(node, NotedErrors { open, last: reason });
     }
 
     /// Whether at least one node could be reached.

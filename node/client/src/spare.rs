@@ -11,15 +11,15 @@ const MAX_SPARE: usize = 32;
 
 /// The idle connections to one node. Their type is hidden, because a connection knows its node.
 #[derive(Default)]
-pub(crate) struct Spare(Mutex<Vec<Box<dyn Any + Send>>>);
+pub(crate) struct IdleConnections(Mutex<Vec<Box<dyn Any + Send>>>);
 
-impl fmt::Debug for Spare {
+impl fmt::Debug for IdleConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} spare connections", self.lock().len())
     }
 }
 
-impl Spare {
+impl IdleConnections {
     fn lock(&self) -> MutexGuard<'_, Vec<Box<dyn Any + Send>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -16,11 +16,11 @@ use wiber_protocol::{
     revocation::ConnectionName,
 };
 
-pub(crate) use self::intake::Intake;
+pub(crate) use self::intake::InputMeter;
 use crate::{
     Inner,
     connection_error::ConnectionError,
-    dialer::{ClusterId, NotOpened, Opened, Use},
+    dialer::{ClusterId, NotOpened, Opened, ConnectionPurpose},
     nodes::Node,
     outside::Incoming,
     sender::Sender,
@@ -44,7 +44,7 @@ pub(crate) struct Wire {
     /// See [`crate::Outside::connect_reader`].
     pub(crate) is_shared: bool,
     /// `None` without a meter.
-    pub(crate) intake: Option<Intake>,
+    pub(crate) intake: Option<InputMeter>,
     /// The worker for whom the connection pulls. The node keeps that name until it gets another one.
     pub(crate) puller: Option<std::sync::Arc<wiber_protocol::job::WorkerInfo>>,
     keepalive: Duration,
@@ -58,7 +58,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) async fn connect(client: &Inner, node: &Node, used: Use) -> Result<Self, ConnectionError> {
+    pub(crate) async fn connect(client: &Inner, node: &Node, used: ConnectionPurpose) -> Result<Self, ConnectionError> {
         let mut is_shared = false;
         let connecting = Box::pin(async {
             let (incoming, outgoing);

@@ -103,12 +103,12 @@ impl Header {
 
 /// The checksum and the length of the file up to some point.
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct RunningChecksum {
     crc: u32,
     bytes: u64,
 }
 
-impl Sum {
+impl RunningChecksum {
     fn add(&mut self, part: &[u8]) {
         self.crc = crc32c::crc32c_append(self.crc, part);
         self.bytes += part.len() as u64;
@@ -116,7 +116,7 @@ impl Sum {
 }
 
 /// Encodes a backup, part by part.
-pub struct Encoder(Sum);
+pub struct Encoder(RunningChecksum);
 
 impl Encoder {
     /// Begins a backup of the log entries `first_index` to `last_index`. Returns the file's header and snapshot.
@@ -141,7 +141,7 @@ impl Encoder {
         out.put_slice(&snapshot_len[4..]);
         out.put_u32_le(crc32c::crc32c(&out));
         out.put_slice(snapshot);
-        let mut sum = Sum::default();
+        let mut sum = RunningChecksum::default();
         sum.add(&out);
         Ok((Self(sum), out.freeze()))
     }
@@ -174,7 +174,7 @@ fn put_entries<'a>(out: &mut BytesMut, entries: impl Iterator<Item = &'a Bytes>)
 /// returned `None`.
 pub struct Reader<R> {
     input: R,
-    sum: Sum,
+    sum: RunningChecksum,
     pub header: Header,
     /// The state as of the retention cut, encoded. Empty if retention has not deleted anything.
     pub snapshot: Bytes,
@@ -188,7 +188,7 @@ pub struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     pub fn new(mut input: R) -> Result<Self, BackupError> {
-        let mut sum = Sum::default();
+        let mut sum = RunningChecksum::default();
         let (header, snapshot_len) = match read(&mut input, &mut sum, HEADER_BYTES) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::NotABackup),
             bytes => Header::decode(bytes?)?,
@@ -273,7 +273,7 @@ pub fn check(path: &Path) -> Result<Header, BackupError> {
 }
 
 /// Reads exactly `len` bytes. Allocates memory only for bytes that exist, because `len` may be wrong.
-fn read(input: &mut impl Read, sum: &mut Sum, len: usize) -> Result<Bytes, BackupError> {
+fn read(input: &mut impl Read, sum: &mut RunningChecksum, len: usize) -> Result<Bytes, BackupError> {
     let mut bytes = Vec::new();
     input.take(len as u64).read_to_end(&mut bytes)?;
     sum.add(&bytes);
@@ -283,7 +283,7 @@ fn read(input: &mut impl Read, sum: &mut Sum, len: usize) -> Result<Bytes, Backu
     Ok(bytes.into())
 }
 
-fn damaged(sum: Sum, what: impl Into<String>) -> BackupError {
+fn damaged(sum: RunningChecksum, what: impl Into<String>) -> BackupError {
     BackupError::Damaged {
         at: sum.bytes,
         what: what.into(),

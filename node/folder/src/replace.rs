@@ -17,13 +17,13 @@ use crate::{
 };
 
 /// An existing data folder. No node can use it until this value is dropped.
-pub(crate) struct Locked {
+pub(crate) struct LockedFolder {
     pub id: String,
     path: PathBuf,
     lock: File,
 }
 
-impl Locked {
+impl LockedFolder {
     /// Returns `None` if the node has no folder here.
     pub(crate) fn open(data_root: &Path, id: &str, now_us: i64) -> anyhow::Result<Option<Self>> {
         let path = data_root.join(id);

@@ -26,7 +26,7 @@ use crate::{
     identity::{ContinuedLog, Identity, member, random_cluster_id},
     in_place,
     log_version::raise_version_for,
-    replace::Locked,
+    replace::LockedFolder,
 };
 
 /// Maximum size of the log entries that are appended at once, in bytes.
@@ -148,7 +148,7 @@ fn lock_folders(
     data_root: &Path,
     existing: Existing,
     now_us: i64,
-) -> anyhow::Result<Vec<Locked>> {
+) -> anyhow::Result<Vec<LockedFolder>> {
     let check = || {
         config.nodes.iter().try_for_each(|node| {
             let folder = data_root.join(&node.id);
@@ -181,7 +181,7 @@ fn lock_folders(
     let mut locked = Vec::new();
     for node in &config.nodes {
         if node.id == own.id || existing == Existing::SetAside {
-            locked.extend(Locked::open(data_root, &node.id, now_us)?);
+            locked.extend(LockedFolder::open(data_root, &node.id, now_us)?);
         }
     }
     // A node may have run meanwhile.

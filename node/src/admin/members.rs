@@ -186,9 +186,9 @@ pub(super) async fn change(
         let reason = if let Some(leader) = other_leader() {
             let asked = Instant::now();
             match pass_on(&leader, &request, seen_index, &other_leader).await {
-                Passed::Answered(response) => return response,
-                Passed::NotSent(reason) => reason,
-                Passed::Lost => {
+                ForwardResult::Answered(response) => return response,
+                ForwardResult::NotSent(reason) => reason,
+                ForwardResult::Lost => {
                     request.again = true;
                     failing_since += asked.elapsed();
                     format!(
@@ -208,7 +208,7 @@ pub(super) async fn change(
 }
 
 /// The result of passing a request to the leader.
-enum Passed {
+enum ForwardResult {
     Answered(Response),
     /// The leader has not received the request or has done nothing, for this reason.
     NotSent(String),
@@ -222,17 +222,17 @@ async fn pass_on(
     request: &ChangeRequest,
     seen_index: Option<u64>,
     other_leader: &impl Fn() -> Option<NodeSpec>,
-) -> Passed {
+) -> ForwardResult {
     // Check first that the leader answers, because the request itself can take long.
     if let Err(error) = admin::fetch(leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await {
         let (id, host, port) = (&leader.id, &leader.host, leader.admin_port());
-        return Passed::NotSent(format!(
+        return ForwardResult::NotSent(format!(
             "the leader {id} does not answer on its admin port, {host}:{port}: {error}"
         ));
     }
     let json = match serde_json::to_vec(request) {
         Ok(json) => json,
-        Err(error) => return Passed::NotSent(error.to_string()),
+        Err(error) => return ForwardResult::NotSent(error.to_string()),
     };
     let mut post = admin::post(LOCAL_MEMBERS, json);
     if let Some(index) = seen_index {
@@ -249,24 +249,24 @@ async fn pass_on(
     let answer = tokio::select! {
         biased;
         answer = answer => answer,
-        () = lost => return Passed::Lost,
+        () = lost => return ForwardResult::Lost,
     };
     match answer {
         Ok((StatusCode::SERVICE_UNAVAILABLE, body)) => match serde_json::from_slice::<Detail<'_>>(&body) {
-            Ok(Detail { detail, unchanged }) if unchanged => Passed::NotSent(detail.into_owned()),
-            _ => Passed::Lost,
+            Ok(Detail { detail, unchanged }) if unchanged => ForwardResult::NotSent(detail.into_owned()),
+            _ => ForwardResult::Lost,
         },
-        Err(_) => Passed::Lost,
+        Err(_) => ForwardResult::Lost,
         Ok((StatusCode::NOT_FOUND, body)) if body.is_empty() => {
             let reason = format!(
                 "{} leads and runs an older version, which cannot change the members: upgrade it first",
                 leader.id
             );
-            Passed::Answered(refuse(StatusCode::CONFLICT, &reason))
+            ForwardResult::Answered(refuse(StatusCode::CONFLICT, &reason))
         }
         Ok((status, body)) => {
             let json = [(header::CONTENT_TYPE, "application/json")];
-            Passed::Answered((status, json, body).into_response())
+            ForwardResult::Answered((status, json, body).into_response())
         }
     }
 }

@@ -78,7 +78,7 @@ impl StatusSource for Node {
 
 fn false_clock(faults_allowed: bool) -> ClusterClock {
     let clock = Arc::new(FalseClock::new(Arc::new(SystemClock::new())));
-    let own = wiber_time::clock_sync::Own {
+    let own = wiber_time::clock_sync::ClockIdentity {
         name: "n1".into(),
         machine: 1,
         run: 1,

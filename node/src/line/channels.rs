@@ -19,9 +19,9 @@ const MAX_CHANNELS: usize = 2 * MAX_OWN_CHANNELS;
 
 /// The open channels of all connections. Each one holds a clone of its owner's token.
 #[derive(Default)]
-pub(super) struct Places(BTreeMap<String, Arc<()>>);
+pub(super) struct OpenChannels(BTreeMap<String, Arc<()>>);
 
-impl Places {
+impl OpenChannels {
     /// Returns the place for another channel of `owner`, or the reason for a refusal.
     fn take(&mut self, owner: &str) -> Result<Arc<()>, String> {
         let open = |token: &Arc<()>| Arc::strong_count(token) - 1;

@@ -28,7 +28,7 @@ use self::{
 use super::{
     Clients,
     order::{Order, Progress},
-    responder::{self, Head, Step},
+    responder::{self, BatchStart, PendingReply},
     strangers,
 };
 use crate::{
@@ -120,7 +120,7 @@ enum Awaited {
 struct Reader<'a> {
     session: &'a Session,
     writer: Writer,
-    steps: mpsc::Sender<Step>,
+    steps: mpsc::Sender<PendingReply>,
     sent_steps: u64,
     order: Order<'a>,
     /// The bytes received since this connection last let other tasks run.
@@ -128,7 +128,7 @@ struct Reader<'a> {
     awaited: Option<Awaited>,
     batch: Option<OpenBatch>,
     /// The batches in the writer. If there are any, it has no other records.
-    heads: Vec<Head>,
+    heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,
     /// The permit to receive a large line, body or batch, and the client's deadline to send all of it.
@@ -144,16 +144,16 @@ impl Reader<'_> {
         loop {
             if is_first && lines.buffer().starts_with(&TLS_START) {
                 // This node has no `tls:`. Without an answer, the client would wait for its timeout.
-                return self.step(Step::Line(NO_TLS_ALERT.to_vec())).await.is_some();
+                return self.step(PendingReply::Line(NO_TLS_ALERT.to_vec())).await.is_some();
             }
             if is_first && strangers::is_nats_client(lines.buffer()) {
                 return self
-                    .step(Step::Line(strangers::nats_refusal(self.session)))
+                    .step(PendingReply::Line(strangers::nats_refusal(self.session)))
                     .await
                     .is_some();
             }
             if is_first && **lines.buffer() == *wiber_net::channels::REQUEST {
-                return self.step(Step::Channels(input)).await.is_some();
+                return self.step(PendingReply::Channels(input)).await.is_some();
             }
             lines.set_max_line_bytes(self.limits().line_bytes());
             while let Some(line) = lines.next_line() {
@@ -214,7 +214,7 @@ impl Reader<'_> {
             Some((_, until)) => timeout_at(*until, received).await,
         };
         let Ok(received) = received else {
-            let late = Step::line(Reply::Unavailable { reason: SLOW_INPUT });
+            let late = PendingReply::line(Reply::Unavailable { reason: SLOW_INPUT });
             return self.end_with(late).await;
         };
         match received {

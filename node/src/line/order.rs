@@ -2,7 +2,7 @@
 //!
 //! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder carries out
 //! all other commands, each after the answers to the earlier ones. So only a write could overtake. It waits for the earlier
-//! commands whose [`Turn`] precedes it.
+//! commands whose [`PendingEffect`] precedes it.
 //!
 //! A pull that waits for records has had its turn, and so have the waiting pulls behind it. If a write needs another
 //! command behind such a pull, the pull ends early.
@@ -23,7 +23,7 @@ const MAX_TURNS: usize = 512;
 
 /// A command whose effect may come later than that of a following write.
 #[derive(PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum PendingEffect {
     /// Any write may change its result.
     Any,
     /// A pull that may wait.
@@ -36,7 +36,7 @@ pub(super) enum Turn {
     Sweep(Box<str>),
 }
 
-impl Turn {
+impl PendingEffect {
     pub(super) fn of(command: &Command<'_>) -> Option<Self> {
         match command {
             Command::Ping
@@ -169,13 +169,13 @@ impl Progress {
 
 /// The steps for which a write waits.
 #[derive(Clone, Copy)]
-pub(super) struct Obstacle {
+pub(super) struct AwaitedReplies {
     last: u64,
     /// The last one that is no waiting pull.
     needed: u64,
 }
 
-impl Obstacle {
+impl AwaitedReplies {
     fn is_passed(self, at: &Position) -> bool {
         at.answered >= self.last || (at.is_waiting && at.answered >= self.needed)
     }
@@ -185,7 +185,7 @@ impl Obstacle {
 pub(super) struct Order<'a> {
     progress: &'a Progress,
     /// Each turn with its step, the oldest first.
-    turns: VecDeque<(u64, Turn)>,
+    turns: VecDeque<(u64, PendingEffect)>,
 }
 
 impl<'a> Order<'a> {
@@ -196,7 +196,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    pub(super) fn note(&mut self, step: u64, turn: Turn) {
+    pub(super) fn note(&mut self, step: u64, turn: PendingEffect) {
         self.forget_answered();
         self.turns.pop_back_if(|(_, last)| *last == turn);
         self.turns.push_back((step, turn));
@@ -209,21 +209,21 @@ impl<'a> Order<'a> {
     }
 
     /// Returns what `command` must wait for before the reader may take it.
-    pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<Obstacle> {
+    pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
         if self.turns.is_empty() {
             return None;
         }
         let (at, write) = (self.forget_answered(), Write::of(command)?);
         let excess = self.turns.len().checked_sub(MAX_TURNS + 1);
         let needed = excess.map_or(0, |oldest| self.turns[oldest].0);
-        let mut obstacle = Obstacle { last: needed, needed };
+        let mut obstacle = AwaitedReplies { last: needed, needed };
         for (step, turn) in self
             .turns
             .iter()
             .filter(|(step, turn)| *step > needed && turn.precedes(&write))
         {
             obstacle.last = *step;
-            if *turn != Turn::Pull {
+            if *turn != PendingEffect::Pull {
                 obstacle.needed = *step;
             }
         }
@@ -231,7 +231,7 @@ impl<'a> Order<'a> {
     }
 
     /// Waits for an obstacle, whose steps the responder must have by now.
-    pub(super) async fn pass(&self, obstacle: Obstacle) {
+    pub(super) async fn pass(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.is_passed(at)).await;
     }
@@ -272,7 +272,7 @@ mod tests {
             let progress = Progress::default();
             let mut order = Order::new(&progress);
             let [first, second] = [earlier, later].map(|line| Command::parse(line.as_bytes()).unwrap());
-            if let Some(turn) = Turn::of(&first) {
+            if let Some(turn) = PendingEffect::of(&first) {
                 order.note(1, turn);
             }
             assert_eq!(order.obstacle(&second).is_some(), waits, "{earlier}, {later}");

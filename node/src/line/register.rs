@@ -9,19 +9,19 @@ use wiber_protocol::clients::{ConnectedClient, MAX_LISTED_CLIENTS};
 use super::Clients;
 
 #[derive(Default)]
-pub(super) struct Register {
+pub(super) struct ConnectionList {
     last_id: u64,
     open: BTreeMap<u64, (Arc<Mutex<ConnectedClient>>, Arc<Account>)>,
 }
 
 /// Lists a connection until it is dropped.
-pub(super) struct Listed {
+pub(super) struct ListedConnection {
     clients: Arc<Clients>,
     id: u64,
     pub facts: Arc<Mutex<ConnectedClient>>,
 }
 
-impl Drop for Listed {
+impl Drop for ListedConnection {
     fn drop(&mut self) {
         self.clients.register.lock().open.remove(&self.id);
     }
@@ -33,7 +33,7 @@ impl Clients {
         address: Option<SocketAddr>,
         session: &Session,
         account: Arc<Account>,
-    ) -> Listed {
+    ) -> ListedConnection {
         let facts = Arc::new(Mutex::new(ConnectedClient {
             port: "line".to_owned(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
@@ -44,7 +44,7 @@ impl Clients {
         let register = &mut *self.register.lock();
         register.last_id += 1;
         register.open.insert(register.last_id, (facts.clone(), account));
-        Listed {
+        ListedConnection {
             clients: self.clone(),
             id: register.last_id,
             facts,

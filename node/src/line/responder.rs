@@ -17,7 +17,7 @@ use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     BegunPull, JobWaits, Key, Membership, OnSend, RevokeError, Session, Submitted,
-    budget::output::{Account, Charge},
+    budget::output::{Account, MemoryCharge},
     platform::pauses::share_thread,
 };
 use wiber_protocol::{
@@ -50,13 +50,13 @@ const MAX_SUBSCRIPTIONS: usize = 1_024;
 
 /// The place of a batch's first record in its submission, and the number of its messages. The answer to the `BATCH` line
 /// goes there.
-pub(super) type Head = (usize, u64);
+pub(super) type BatchStart = (usize, u64);
 
 /// What the responder has to answer next.
-pub(super) enum Step {
+pub(super) enum PendingReply {
     /// A finished answer.
     Line(Vec<u8>),
-    Publish(Submitted, Vec<Head>),
+    Publish(Submitted, Vec<BatchStart>),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
     /// A pull that was submitted behind an answer, and its wait in milliseconds.
@@ -76,7 +76,7 @@ pub(super) enum Step {
     Channels(Input),
 }
 
-impl Step {
+impl PendingReply {
     pub(super) fn line(reply: Reply<'_>) -> Self {
         Self::Line(refusals::line(reply))
     }
@@ -95,7 +95,7 @@ impl From<std::io::Error> for Disconnected {
 /// connection is lost. Returns the connection if it goes on with channels.
 pub(super) async fn run(
     write: Output,
-    steps: mpsc::Receiver<Step>,
+    steps: mpsc::Receiver<PendingReply>,
     clients: Arc<Clients>,
     session: &Session,
     address: Option<SocketAddr>,
@@ -140,7 +140,7 @@ pub(super) async fn run(
 }
 
 struct Responder<'a> {
-    listed: super::register::Listed,
+    listed: super::register::ListedConnection,
     write: Output,
     out: Vec<u8>,
     clients: Arc<Clients>,
@@ -197,7 +197,7 @@ pub(super) struct Pages {
 }
 
 /// A page that counts towards the output budget while it waits.
-type Queued = (Delivery, Charge);
+type Queued = (Delivery, MemoryCharge);
 
 impl Pages {
     /// Returns `None` if the connection is closed.
@@ -212,7 +212,7 @@ impl Pages {
 impl Responder<'_> {
     async fn answer_all(
         &mut self,
-        mut steps: mpsc::Receiver<Step>,
+        mut steps: mpsc::Receiver<PendingReply>,
         mut deliveries: mpsc::Receiver<Queued>,
     ) -> Result<Option<Input>, Disconnected> {
         loop {
@@ -228,33 +228,33 @@ impl Responder<'_> {
             };
             let before = (self.last_number, self.subscriptions.len());
             match step {
-                Some(Step::Publish(submitted, heads)) => {
+                Some(PendingReply::Publish(submitted, heads)) => {
                     self.awaits_half = self.is_member;
                     self.publish(submitted, &heads, &mut deliveries).await?;
                     if steps.is_empty() && deliveries.is_empty() {
                         self.await_other_half().await;
                     }
                 }
-                Some(Step::Pull(pull)) => Box::pin(self.end_pull(*pull, &mut deliveries)).await?,
-                Some(Step::Line(line)) => self.out.extend_from_slice(&line),
-                Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
-                Some(Step::Conversation(command)) => Box::pin(self.conversation(*command)).await?,
-                Some(Step::People(command)) => Box::pin(self.people(*command)).await?,
-                Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
-                Some(Step::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
-                Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
-                Some(Step::Schedule(command)) => {
+                Some(PendingReply::Pull(pull)) => Box::pin(self.end_pull(*pull, &mut deliveries)).await?,
+                Some(PendingReply::Line(line)) => self.out.extend_from_slice(&line),
+                Some(PendingReply::Command(line)) => self.answer(&line, &mut deliveries).await?,
+                Some(PendingReply::Conversation(command)) => Box::pin(self.conversation(*command)).await?,
+                Some(PendingReply::People(command)) => Box::pin(self.people(*command)).await?,
+                Some(PendingReply::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
+                Some(PendingReply::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
+                Some(PendingReply::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
+                Some(PendingReply::Schedule(command)) => {
                     let answer = Box::pin(schedules::answer(self.session, *command));
                     let line = self.wait(answer).await?;
                     self.out.extend_from_slice(&line);
                 }
-                Some(Step::Stop(asked)) => Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?,
-                Some(Step::Revoke(names)) => Box::pin(self.revoke(names)).await?,
-                Some(Step::Quit) => {
+                Some(PendingReply::Stop(asked)) => Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?,
+                Some(PendingReply::Revoke(names)) => Box::pin(self.revoke(names)).await?,
+                Some(PendingReply::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await.map(|()| None);
                 }
-                Some(Step::Channels(input)) => {
+                Some(PendingReply::Channels(input)) => {
                     self.out.extend_from_slice(wiber_net::channels::ACCEPTED);
                     return self.flush().await.map(|()| Some(input));
                 }
@@ -440,7 +440,7 @@ impl Responder<'_> {
 
     async fn flush_if_idle(
         &mut self,
-        steps: &mpsc::Receiver<Step>,
+        steps: &mpsc::Receiver<PendingReply>,
         deliveries: &mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         if self.out.len() >= FLUSH_BYTES || (steps.is_empty() && deliveries.is_empty()) {

@@ -15,7 +15,7 @@ use wiber_broker::{
     delivery::MembershipEnd,
     observe::counters::count_many,
     read::{
-        cursor::{Cursor, Next},
+        cursor::{Cursor, NextRead},
         fetch::FetchError,
     },
 };
@@ -73,7 +73,7 @@ impl Subscription {
         let mut lag = Lag::new(self.clients.lag_records);
         let (mut next_index, mut counted_in, mut is_one_of_many) = (None, None, false);
         loop {
-            let is_in_table = matches!(cursor.next(), Next::Table { .. });
+            let is_in_table = matches!(cursor.next(), NextRead::Table { .. });
             if is_one_of_many {
                 self.await_turn().await;
             }
@@ -104,7 +104,7 @@ impl Subscription {
                 .min(page.last.index);
             self.note(page.count, first_index, page.last, |event| {
                 event.detail = Some(cursor.place());
-                if let Next::Offset(next) = cursor.next() {
+                if let NextRead::Offset(next) = cursor.next() {
                     event.offset = Some(next - 1);
                 }
             });

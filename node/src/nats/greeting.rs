@@ -21,7 +21,7 @@ use super::{
     outbox::Outbox,
     router::Profile,
 };
-use crate::security::Demands;
+use crate::security::PortRequirements;
 
 /// The settings of a node's NATS side.
 #[derive(Clone, Default)]
@@ -116,7 +116,7 @@ impl Port {
         &self,
         socket: &mut (impl AsyncWrite + Unpin),
         address: SocketAddr,
-        demands: &Demands,
+        demands: &PortRequirements,
         transport: Transport,
     ) -> io::Result<Option<Greeted<'_>>> {
         let out_of_service = match self.node.session.check_serving() {

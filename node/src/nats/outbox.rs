@@ -25,15 +25,15 @@ const SHARED_BODY_BYTES: usize = 16 << 10;
 pub(super) struct Memory(pub Arc<OutputBudget>);
 
 /// Bytes that count towards a [`Memory`] until they are dropped.
-struct Counted(Vec<u8>, Memory);
+struct CountedBytes(Vec<u8>, Memory);
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedBytes {
     fn drop(&mut self) {
         self.1.0.release(self.0.capacity());
     }
@@ -42,7 +42,7 @@ impl Drop for Counted {
 impl Memory {
     fn count(&self, bytes: Vec<u8>) -> Bytes {
         self.0.add(bytes.capacity());
-        Bytes::from_owner(Counted(bytes, self.clone()))
+        Bytes::from_owner(CountedBytes(bytes, self.clone()))
     }
 
     /// Returns a copy of `body` for [`Outbox::push_message`], if the body is large.

@@ -12,7 +12,7 @@ use wiber_broker::Broker;
 
 use super::{Info, Port, Transport, VERSION, client, directory::Presence};
 use crate::{
-    security::{Caller, Demands},
+    security::{Caller, PortRequirements},
     socket::{Input, Output},
 };
 
@@ -54,7 +54,7 @@ impl Pipes {
             let (port, address) = (&self.port, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
             // A client that has left before the greeting needs nothing more.
             let Ok(Some(greeted)) = port
-                .greet(&mut output, address, &Demands::default(), Transport::Tcp)
+                .greet(&mut output, address, &PortRequirements::default(), Transport::Tcp)
                 .await
             else {
                 return;

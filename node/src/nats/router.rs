@@ -85,13 +85,13 @@ impl Default for Options {
 }
 
 /// The other end of a connection.
-enum Party {
+enum RemoteEnd {
     Client(Arc<Outbox>, Options),
     Node(RaftId),
 }
 
 struct Connection {
-    party: Party,
+    party: RemoteEnd,
     subscriptions: BTreeMap<Arc<str>, Subscription>,
     profile: Option<Box<Profile>>,
     traffic: Traffic,
@@ -173,7 +173,7 @@ impl Router {
         let outbox = Outbox::new(self.memory.clone());
         self.memory.0.register(Arc::<Outbox>::downgrade(&outbox));
         (
-            self.add(Party::Client(outbox.clone(), Options::default())),
+            self.add(RemoteEnd::Client(outbox.clone(), Options::default())),
             outbox,
         )
     }
@@ -181,11 +181,11 @@ impl Router {
     /// Adds a connection on which another node sends. Removes its earlier one, whose messages would arrive out of order.
     pub(super) fn add_node(&mut self, node: RaftId) -> ConnectionId {
         let is_earlier =
-            |(_, known): &(_, &Connection)| matches!(known.party, Party::Node(other) if other == node);
+            |(_, known): &(_, &Connection)| matches!(known.party, RemoteEnd::Node(other) if other == node);
         if let Some((earlier, _)) = self.connections.iter().find(is_earlier) {
             self.remove(*earlier);
         }
-        self.add(Party::Node(node))
+        self.add(RemoteEnd::Node(node))
     }
 
     pub(super) fn has(&self, id: ConnectionId) -> bool {
@@ -201,7 +201,7 @@ impl Router {
         is_over
     }
 
-    fn add(&mut self, party: Party) -> ConnectionId {
+    fn add(&mut self, party: RemoteEnd) -> ConnectionId {
         self.last_id += 1;
         let subscriptions = BTreeMap::new();
         self.connections.insert(
@@ -217,7 +217,7 @@ impl Router {
     }
 
     pub(super) fn set_options(&mut self, id: ConnectionId, options: Options) {
-        if let Some(Party::Client(_, old)) = self.connections.get_mut(&id).map(|client| &mut client.party) {
+        if let Some(RemoteEnd::Client(_, old)) = self.connections.get_mut(&id).map(|client| &mut client.party) {
             *old = options;
         }
     }
@@ -234,7 +234,7 @@ impl Router {
             self.unsubscribe(id, &sid, 0);
         }
         if let Some(Connection {
-            party: Party::Client(..),
+            party: RemoteEnd::Client(..),
             traffic,
             ..
         }) = self.connections.remove(&id)
@@ -256,7 +256,7 @@ impl Router {
 
     /// Adds a subscription of another node, which has checked the rights of its clients.
     pub(super) fn subscribe_node(&mut self, id: ConnectionId, pattern: Pattern, queue: &str, sid: &str) {
-        if let Some(Party::Node(_)) = self.connections.get(&id).map(|known| &known.party) {
+        if let Some(RemoteEnd::Node(_)) = self.connections.get(&id).map(|known| &known.party) {
             // The limit on subscriptions applies only to clients.
             _ = self.add_subscription(id, pattern, queue, sid);
         }
@@ -279,7 +279,7 @@ impl Router {
             delivered: 0,
             max: u64::MAX,
         };
-        let is_client = matches!(connection.party, Party::Client(..));
+        let is_client = matches!(connection.party, RemoteEnd::Client(..));
         if is_client {
             let (number, bytes) = (
                 self.subscribed.0 + 1,

@@ -33,7 +33,7 @@ use wiber_net::{pending::LOGIN_TIMEOUT, tls::Stream};
 
 use super::{Port, Transport, client};
 use crate::{
-    security::{Caller, Demands, Gate},
+    security::{Caller, PortRequirements, Gate},
     socket::{Input, Output},
 };
 
@@ -57,7 +57,7 @@ impl Port {
         (mut input, mut output): (Input, Output),
         caller: Caller,
         address: SocketAddr,
-        demands: Demands,
+        demands: PortRequirements,
     ) -> io::Result<()> {
         let mut received = BytesMut::new();
         let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;

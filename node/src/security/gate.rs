@@ -73,12 +73,12 @@ pub(crate) struct Caller {
     /// The certificates of a node.
     chain: Option<Arc<Chain>>,
     /// What has given the caller its last rights.
-    ground: Arc<Mutex<Option<Ground>>>,
+    ground: Arc<Mutex<Option<AdmittedBy>>>,
     /// Cancelled when the caller has got rights for the first time.
     authenticated: CancellationToken,
 }
 
-enum Ground {
+enum AdmittedBy {
     /// The caller needed no login.
     Trust,
     Guest(Arc<Account>),
@@ -87,7 +87,7 @@ enum Ground {
 
 /// What a port offers to a client and requires of it, for a protocol that announces this first.
 #[derive(Default)]
-pub(crate) struct Demands {
+pub(crate) struct PortRequirements {
     pub offers_tls: bool,
     pub needs_tls: bool,
     pub needs_login: bool,
@@ -107,20 +107,20 @@ impl Caller {
             (Some(users), _) if !matches!(login, Login::None) => users
                 .log_in(&login)
                 .await
-                .map(Ground::Login)
+                .map(AdmittedBy::Login)
                 .ok_or(Unauthorized::WrongLogin),
             (_, Some(reason)) => rules
                 .guest
                 .clone()
                 .filter(|_| self.gate.access.is_nats)
-                .map(Ground::Guest)
+                .map(AdmittedBy::Guest)
                 .ok_or(reason),
-            (_, None) => Ok(Ground::Trust),
+            (_, None) => Ok(AdmittedBy::Trust),
         };
         let ground = ground.inspect_err(|reason| self.gate.log_refusal(self.address, &reason.to_string()))?;
         let rights = match &ground {
-            Ground::Trust => Rights::All,
-            Ground::Guest(account) | Ground::Login(account) => account.rights(),
+            AdmittedBy::Trust => Rights::All,
+            AdmittedBy::Guest(account) | AdmittedBy::Login(account) => account.rights(),
         };
         *self.ground.lock() = Some(ground);
         // The rules can change during a slow hash.
@@ -151,12 +151,12 @@ impl Caller {
         match (&*self.ground.lock(), self.refusal(&rules)) {
             (None, _) => false,
             (_, Some(Unauthorized::NeedsTls)) => true,
-            (Some(Ground::Trust), refusal) => refusal.is_some(),
-            (Some(Ground::Guest(account)), _) => rules
+            (Some(AdmittedBy::Trust), refusal) => refusal.is_some(),
+            (Some(AdmittedBy::Guest(account)), _) => rules
                 .guest
                 .as_ref()
                 .is_none_or(|guest| !Arc::ptr_eq(guest, account)),
-            (Some(Ground::Login(account)), _) => rules.users.as_ref().is_none_or(|users| !users.has(account)),
+            (Some(AdmittedBy::Login(account)), _) => rules.users.as_ref().is_none_or(|users| !users.has(account)),
         }
     }
 
@@ -200,9 +200,9 @@ impl Gate {
         self.limit
     }
 
-    pub(crate) fn demands(&self, address: IpAddr) -> Demands {
+    pub(crate) fn demands(&self, address: IpAddr) -> PortRequirements {
         let (offers_tls, is_stranger) = (self.access.security().is_some(), !self.trusts(address));
-        Demands {
+        PortRequirements {
             offers_tls,
             needs_tls: is_stranger && offers_tls,
             needs_login: is_stranger && self.access.rules().users.is_some(),

@@ -29,9 +29,9 @@ use wiber_protocol::{
 };
 
 use self::{
-    admission::{Author, Claims, is_duplicate, terms_of},
+    admission::{Author, NeededCapacity, is_duplicate, terms_of},
     finish::Finish,
-    jobs::Answered,
+    jobs::AppliedAnswer,
 };
 pub use self::{jobs::fingerprint, stream_messages::WILDCARD_KEYS};
 use crate::{
@@ -41,7 +41,7 @@ use crate::{
     mutant::{self, Mutant},
     next_lamport,
     sweeps::work_per_entry,
-    topic::{Arrival, Keys, Purge, Work},
+    topic::{Arrival, Keys, Purge, WorkBudget},
     weight::{share, weight},
 };
 
@@ -134,7 +134,7 @@ impl State {
                 };
                 self.follow_jobs();
                 if at == 0 {
-                    answered = Answered::of(record, outcome);
+                    answered = AppliedAnswer::of(record, outcome);
                 }
                 if matches!(
                     outcome,
@@ -360,7 +360,7 @@ impl State {
         if !self.streams.complete_task(record, &self.topics) {
             return PublishOutcome::NotDelayed;
         }
-        if let Some(outcome) = self.refusal(record, &mut Claims::default())
+        if let Some(outcome) = self.refusal(record, &mut NeededCapacity::default())
             && !is_duplicate(outcome)
         {
             return outcome;
@@ -434,7 +434,7 @@ impl State {
             )
         });
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
-        self.sweeps.work.spend(displaced * Work::REMOVAL);
+        self.sweeps.work.spend(displaced * WorkBudget::REMOVAL);
         if let Some(key) = swept_key {
             self.purge(
                 &record.topic,

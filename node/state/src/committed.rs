@@ -109,7 +109,7 @@ mod tests {
     use wiber_protocol::{ids::GroupId, rpc::PublishOutcome};
 
     use super::*;
-    use crate::{Change, Found, State};
+    use crate::{Change, FoundEntries, State};
 
     fn assert_pieces_have(records: &[Committed], entry: &Entry, position: &Position, topic: &str) {
         let Some(pieces) = Outline::of(entry, position, topic).unwrap().pieces() else {
@@ -154,7 +154,7 @@ mod tests {
                 entries.push(Entry::encode(GroupId(0), log_id, EntryKind::Records, (0, false), &batch.encode()));
             }
             for topic in ["a", "b"] {
-                let Found::Positions(positions) = state.find(topic, 1, 1000) else { unreachable!("no segment is saved") };
+                let FoundEntries::Positions(positions) = state.find(topic, 1, 1000) else { unreachable!("no segment is saved") };
                 let read: Vec<Committed> = positions.iter().flat_map(|position| {
                     let at = usize::try_from(position.note.log_index).expect("a small index") - 1;
                     let records = expand(&entries[at], position, topic).expect("the entry is whole");

@@ -14,9 +14,9 @@ use wiber_protocol::{
 
 use super::{
     Age, Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RunRange, SegmentMeta, Snapshot, State, Topic,
-    delta::Sum,
+    delta::DeltaSum,
     extent::{SegmentTopic, TopicEnd},
-    topic::Since,
+    topic::EncodingBaseline,
     topics::put_topic,
     weight::weight,
 };
@@ -96,7 +96,7 @@ impl Checkpoint {
     }
 }
 
-impl Sum {
+impl DeltaSum {
     /// Returns the end of each topic. A snapshot of format 1 stores this list instead of a delta.
     pub(super) fn into_topic_ends(mut self) -> Result<Vec<TopicEnd>, DecodeError> {
         let mut ends = Vec::new();
@@ -136,7 +136,7 @@ impl Delta {
             let at = at.map_err(|at| DecodeError::unknown("topic of an index segment", at as u64))?;
             let topic = Topic::of_format_1(&ends[at], Some((meta, &records)));
             meta.weight += weight(topic.records(), topic.bytes());
-            put_topic(&mut out, &name, Some(&topic), Since::START);
+            put_topic(&mut out, &name, Some(&topic), EncodingBaseline::START);
         }
         reader.finish("index segment topics")?;
         Ok(Self::of_old(&checkpoint, meta.bytes, out))
@@ -150,7 +150,7 @@ impl Delta {
                 &mut out,
                 &end.name,
                 Some(&Topic::of_format_1(end, None)),
-                Since::START,
+                EncodingBaseline::START,
             );
         }
         Self::of_old(checkpoint, 0, out)

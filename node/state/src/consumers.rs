@@ -36,11 +36,11 @@ mod transition;
 mod views;
 
 #[cfg(test)]
-pub(crate) use self::parts::nats::Turns;
+pub(crate) use self::parts::nats::NodeRotation;
 pub(crate) use self::{
     all::is_pinned,
     consumer::{put_changes, read_changes, size_bytes},
-    parts::backlog::Arriving,
+    parts::backlog::RestoredJobs,
     parts::reports::{DueSince, JobEvent, Report},
     rules::counts::Ended,
 };
@@ -55,10 +55,10 @@ pub use self::{
         observers::meter::Attempts,
     },
     rules::{
-        choice::Wanted,
+        choice::ChoiceLimits,
         letters::DueLetter,
         nats::{AdvisoryKind, Delivery},
     },
     selector::Selector,
-    views::signs::Signs,
+    views::signs::ProgressFigures,
 };

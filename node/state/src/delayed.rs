@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use super::{journal::Journaled, topic::Work, weight::weight};
-use crate::{Invariant, invariant::Checked, mutant, shift::Shift, sorted::recount};
+use super::{journal::Journaled, topic::WorkBudget, weight::weight};
+use crate::{Invariant, invariant::Checked, mutant, shift::TimeShift, sorted::recount};
 use wiber_protocol::record::{Delay, Origin};
 
 /// The topic and the message id of a delayed record.
@@ -23,7 +23,7 @@ impl Due {
     /// The due time of a job that must wait until another job with the same unique name has ended.
     pub const NEVER: Self = Self::ClockMs(u64::MAX);
 
-    pub(crate) fn shifted(self, shift: Shift) -> Self {
+    pub(crate) fn shifted(self, shift: TimeShift) -> Self {
         match self {
             Self::ClockMs(ms) => Self::ClockMs(shift.of(ms)),
             date @ Self::ClusterUs(_) => date,
@@ -163,12 +163,12 @@ impl Delayed {
     }
 
     /// Removes delayed records of `topic` until the budget `work` is used up. Returns true if all are removed.
-    pub(super) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
+    pub(super) fn remove_some(&mut self, topic: &Arc<str>, work: &mut WorkBudget) -> bool {
         let names = self
             .by_name
             .range((topic.clone(), "".into())..)
             .map(|(name, _)| name);
-        let names = names.take_while(|name| name.0 == *topic && work.take(2 * Work::REMOVAL));
+        let names = names.take_while(|name| name.0 == *topic && work.take(2 * WorkBudget::REMOVAL));
         for name in names.cloned().collect::<Vec<_>>() {
             self.remove(&name);
         }

@@ -29,7 +29,7 @@ use super::{
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
     mutant,
-    topic::Since,
+    topic::EncodingBaseline,
     topics::put_topic,
 };
 use crate::jobs::{JobChanges, SavedJobs};
@@ -188,7 +188,7 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
 
 /// What the caller will build from a sum of deltas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Purpose {
+pub enum SumPurpose {
     /// The caller builds a `State`, so all topics are kept decoded.
     State,
     /// The caller builds a snapshot, so the topics stay encoded and are decoded one at a time.
@@ -198,7 +198,7 @@ pub enum Purpose {
 
 /// The sum of several deltas.
 #[derive(Default)]
-pub(super) struct Sum {
+pub(super) struct DeltaSum {
     pub ages: Ages,
     pub jobs: SavedJobs,
     pub chunks: Journaled<u64, ChunkPlace>,
@@ -209,8 +209,8 @@ pub(super) struct Sum {
     pub consumers: Journaled<Key, Arc<Consumer>>,
     /// The log is deleted up to this entry.
     pub cut: Option<u64>,
-    purpose: Purpose,
-    /// The decoded topics, by name. Used only with [`Purpose::State`].
+    purpose: SumPurpose,
+    /// The decoded topics, by name. Used only with [`SumPurpose::State`].
     decoded: BTreeMap<Arc<str>, Box<Topic>>,
     /// One reader for each delta, with the encoded topics that are still to be read.
     readers: Vec<Reader>,
@@ -221,8 +221,8 @@ pub(super) struct Sum {
     unread_bytes: usize,
 }
 
-impl Sum {
-    pub(super) fn new(purpose: Purpose) -> Self {
+impl DeltaSum {
+    pub(super) fn new(purpose: SumPurpose) -> Self {
         Self {
             purpose,
             ..Self::default()
@@ -250,7 +250,7 @@ impl Sum {
         self.consumers.replay(delta.consumers);
         self.leader_tasks.replay(delta.leader_tasks);
         self.long_ids.replay(delta.long_ids);
-        if self.purpose == Purpose::State {
+        if self.purpose == SumPurpose::State {
             let mut reader = Reader::new(delta.topics);
             while reader.remaining() > 0 {
                 let name: Arc<str> = reader.string("topic name")?.into();
@@ -309,7 +309,7 @@ impl Sum {
     fn take_topics(&mut self) -> Result<Bytes, DecodeError> {
         let mut topics = BytesMut::new();
         while let Some((name, topic)) = self.next_topic()? {
-            put_topic(&mut topics, &name, Some(&topic), Since::START);
+            put_topic(&mut topics, &name, Some(&topic), EncodingBaseline::START);
         }
         self.readers.clear();
         Ok(topics.freeze())

@@ -20,7 +20,7 @@ use wiber_protocol::{
     upkeep::{ClusterLimits, Upkeep},
 };
 
-pub use self::records::{Address, Carrier};
+pub use self::records::{Address, RestoreIo};
 use crate::{Change, Consumer, Key, State, Topic, dead_letter_topic, jobs::Phase, restores::Stamp};
 
 /// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
@@ -60,7 +60,7 @@ pub struct Exported<'a> {
 /// Describes one queue that is left out of the restore: counts the parent-child links between its jobs and the restored
 /// jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Relatives {
+pub struct OmittedQueueLinks {
     /// The numbers of open and of ended jobs in the left-out queue that have a restored parent. After the restore, the
     /// parent treats an open child as lost, and an ended child as having no result.
     pub open_children: u64,
@@ -264,8 +264,8 @@ impl Export {
 
     /// Returns the queues that are not restored but contain children or parents of restored jobs. Only joins that a
     /// parent still waits for are considered.
-    pub fn relatives(&self) -> BTreeMap<&str, Relatives> {
-        let (jobs, queues, mut all) = (&self.state.jobs, self.queues(), BTreeMap::<_, Relatives>::new());
+    pub fn relatives(&self) -> BTreeMap<&str, OmittedQueueLinks> {
+        let (jobs, queues, mut all) = (&self.state.jobs, self.queues(), BTreeMap::<_, OmittedQueueLinks>::new());
         for (id, join) in jobs
             .joins
             .iter()

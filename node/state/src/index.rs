@@ -11,7 +11,7 @@ use std::{collections::VecDeque, sync::Arc};
 use wiber_protocol::ids::LogId;
 
 #[cfg(test)]
-pub(crate) use self::recent::Recent;
+pub(crate) use self::recent::RecentTopics;
 pub use self::{
     jobs::Job,
     places::{EntryAt, NoteAt, SegmentTables},

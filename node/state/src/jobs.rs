@@ -38,16 +38,16 @@ pub use self::{
     figures::{HISTOGRAM_BOUNDS_MS, NameTotals},
 };
 pub(crate) use self::{
-    card::{Cancellation, Card, Claim, Crash, End, Run, Slot, digest},
+    card::{Cancellation, Card, UniqueClaim, Crash, End, StoredAttempt, Slot, digest},
     cards::{Cards, PageKey},
-    figures::{Sighting, short_version},
-    joins::{Child, Chore, Join, Joins, Outcome, Phase},
+    figures::{VersionSighting, short_version},
+    joins::{Child, JoinTask, Join, Joins, Outcome, Phase},
     labels::Labels,
     packed::{NotePlace, Packed},
-    page::Times,
+    page::PageTimers,
     register::Register,
     saved::{JobChanges, SavedJobs},
-    step::{Advance, Link, Stage, Step},
+    step::{ReportedProgress, ParentLink, StepStage, StoredStep},
 };
 use crate::{
     consumers::dead_letter_topic,
@@ -253,7 +253,7 @@ impl Jobs {
         if card.steps.is_empty() || !mutant::is_broken(Mutant::StepsOutliveJob) {
             self.unused_notes.extend(card.notes());
         }
-        for id in card.steps.iter().filter_map(Step::join) {
+        for id in card.steps.iter().filter_map(StoredStep::join) {
             self.joins.note_parent(id, Phase::Removed);
         }
     }
@@ -268,7 +268,7 @@ impl Jobs {
         for id in card
             .steps
             .iter()
-            .filter_map(Step::join)
+            .filter_map(StoredStep::join)
             .filter(|_| card.state() != Some(JobState::Dead))
         {
             self.joins
@@ -276,7 +276,7 @@ impl Jobs {
         }
     }
 
-    pub(crate) fn find_step(&self, card: &Card, kind: StepKind, name: &str) -> Option<Step> {
+    pub(crate) fn find_step(&self, card: &Card, kind: StepKind, name: &str) -> Option<StoredStep> {
         let name = self.labels.find(name)?;
         card.steps
             .iter()

@@ -72,11 +72,11 @@ pub use committed::{Committed, Directory, Outline, Piece, Pieces, expand, expand
 pub use compat::format_refusal;
 pub use consumers::{
     AdvisoryKind, Attempts, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind,
-    MAX_CONSUMERS, MAX_MEMBERS, Plan, Selector, Signs, Wanted, dead_letter_topic,
+    MAX_CONSUMERS, MAX_MEMBERS, Plan, Selector, ProgressFigures, ChoiceLimits, dead_letter_topic,
 };
 pub use delayed::{Delayed, Due, Waiting};
-pub use delta::{Delta, Purpose};
-pub use export::{Address, Carrier, Export, ExportError, Exported, Relatives};
+pub use delta::{Delta, SumPurpose};
+pub use export::{Address, RestoreIo, Export, ExportError, Exported, OmittedQueueLinks};
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
@@ -88,12 +88,12 @@ pub use jobs::{HISTOGRAM_BOUNDS_MS, JobNews, Jobs, NameTotals, Signal, StoredRes
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use people::People;
 pub use read::{
-    find::Found,
-    jobs::{Glance, JobData, JobView, QueueTotals, SearchPosition, SearchStep},
+    find::FoundEntries,
+    jobs::{SearchCandidate, JobData, JobView, QueueTotals, SearchPosition, SearchStep},
     listing::Rate,
     matching::{MAX_CANDIDATES, Matched, Matching},
     selection::{Query, Selection, Start, selection_steps},
-    survey::{Survey, Usage},
+    survey::{UsageSurvey, Usage},
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
@@ -101,7 +101,7 @@ pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, Scheduled, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
-    Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
+    Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, StreamEvent, Stream,
     StreamCopy, Streams,
 };
 pub use sweeps::Sweeps;
@@ -147,7 +147,7 @@ pub struct Applied {
     pub deliveries: Vec<Delivery>,
     /// The tokens of the group members to wake, because they have new records or their membership has ended.
     pub woken: Vec<u64>,
-    pub news: Vec<News>,
+    pub news: Vec<StreamEvent>,
 }
 
 /// The replicated state after the log entry `applied`.

@@ -19,12 +19,12 @@ fn page_items() -> usize {
 }
 
 /// A value by which a map with keys of type `K` can be searched: a `K`, or a borrowed form of `K`.
-pub(crate) trait Sought<K> {
+pub(crate) trait SearchKey<K> {
     /// Compares the map's key `own` with the sought key `self`. `Less` means that `own` sorts first.
     fn seen_from(&self, own: &K) -> Ordering;
 }
 
-impl<K: Ord> Sought<K> for K {
+impl<K: Ord> SearchKey<K> for K {
     fn seen_from(&self, own: &K) -> Ordering {
         own.cmp(self)
     }
@@ -83,7 +83,7 @@ impl<K, V> Paged<K, V> {
 impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     /// Returns `(page number, position in the page)` for `key`. As in a binary search, `Err` holds the insertion point
     /// of a missing key.
-    fn find(&self, key: &impl Sought<K>) -> (usize, Result<usize, usize>) {
+    fn find(&self, key: &impl SearchKey<K>) -> (usize, Result<usize, usize>) {
         // Try the last and the first key before searching, because most maps are used like queues.
         if let Some((_, page)) = self.pages.back()
             && let Some((last, _)) = page.back()
@@ -110,17 +110,17 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         (number, place.unwrap_or(Err(0)))
     }
 
-    pub(crate) fn get(&self, key: &impl Sought<K>) -> Option<&V> {
+    pub(crate) fn get(&self, key: &impl SearchKey<K>) -> Option<&V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         Some(&self.pages[number].1[at].1)
     }
 
-    pub(crate) fn contains_key(&self, key: &impl Sought<K>) -> bool {
+    pub(crate) fn contains_key(&self, key: &impl SearchKey<K>) -> bool {
         self.find(key).1.is_ok()
     }
 
-    pub(crate) fn get_mut(&mut self, key: &impl Sought<K>) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: &impl SearchKey<K>) -> Option<&mut V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         Some(&mut Arc::make_mut(&mut self.pages[number].1)[at].1)
@@ -188,7 +188,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &impl Sought<K>) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &impl SearchKey<K>) -> Option<V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         let page = Arc::make_mut(&mut self.pages[number].1);

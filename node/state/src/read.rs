@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use wiber_protocol::lanes::LaneList;
 
-use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted};
+use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, ChoiceLimits};
 
 impl State {
     /// Returns whether this node's log contains all records that the state lists. After installing a snapshot, the node
@@ -73,7 +73,7 @@ impl State {
 
     /// Computes which records `consumer` would deliver at `now_ms`. The consumer need not be part of the replicated
     /// state.
-    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
+    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: ChoiceLimits) -> Plan {
         let source = consumer.source(key, &self.topics);
         consumer.plan(source, now_ms, wanted, self.consumers.room())
     }

@@ -18,8 +18,8 @@ use wiber_protocol::{
     wire,
 };
 
-pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, has_stamp};
-use crate::consumers::{Arriving, Key};
+pub(crate) use self::part::{Group, Message, NeededCapacity, FinalPart, Part, Stamp, has_stamp};
+use crate::consumers::{RestoredJobs, Key};
 
 /// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
 /// are remembered.
@@ -45,10 +45,10 @@ pub(crate) struct Restore {
     pub next: u64,
     /// The topics of the restore. For a queue, the value is the number of its register.
     pub topics: BTreeMap<Arc<str>, Option<u64>>,
-    /// The pieces of the encoded [`Opening`] that have arrived so far.
+    /// The pieces of the encoded [`FinalPart`] that have arrived so far.
     pub staged: Vec<Bytes>,
     /// The pending jobs and locks received so far, by group.
-    pub pending: BTreeMap<Key, Arriving>,
+    pub pending: BTreeMap<Key, RestoredJobs>,
     /// The total size of the pieces received for `staged` and `pending`.
     pub staged_bytes: u64,
     pub has_groups: bool,

@@ -28,11 +28,11 @@ const NO_USER: u16 = 0;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revocations {
     /// The revocations of each user, keyed by [`Sender::user`].
-    users: BTreeMap<u16, OfUser>,
+    users: BTreeMap<u16, UserRevocations>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct OfUser {
+struct UserRevocations {
     /// The names that were revoked up to this log index are forgotten. Instead, every connection that the user opened
     /// before this index counts as revoked.
     forgotten_index: u64,
@@ -40,7 +40,7 @@ struct OfUser {
     names: BTreeMap<ConnectionName, u64>,
 }
 
-impl OfUser {
+impl UserRevocations {
     /// Forgets at least the older half of the revoked connections' names. Forgetting many at once keeps the amortised
     /// cost of a revocation constant.
     fn forget_older_half(&mut self) {
@@ -110,7 +110,7 @@ impl Revocations {
             |reader: &mut Reader| Ok((ConnectionName::read(reader)?, reader.varint("revocation index")?));
         let users = reader.list("revoking users", |reader| {
             let hash = reader.u16("revoking user")?;
-            let user = OfUser {
+            let user = UserRevocations {
                 forgotten_index: reader.varint("forgotten revocations")?,
                 names: reader.list("revoked names", name)?.into_iter().collect(),
             };

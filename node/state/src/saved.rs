@@ -26,7 +26,7 @@ use wiber_protocol::{
 use self::patch::Signature;
 use crate::{
     Checkpoint, Consumer, Delta, Key, Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
-    delta::{Purpose, Sum},
+    delta::{SumPurpose, DeltaSum},
     journal::Changes,
 };
 
@@ -82,12 +82,12 @@ fn without_cut(checkpoint: &Checkpoint) -> Bytes {
 
 /// A value from an index file, either decoded or still encoded. Decoding is put off, because a later file may replace
 /// the value.
-enum Kept<T> {
+enum MaybeDecoded<T> {
     Decoded(T),
     Encoded(Bytes),
 }
 
-impl<T> Kept<T> {
+impl<T> MaybeDecoded<T> {
     fn bytes(&self, encode: impl FnOnce(&T) -> Bytes) -> Bytes {
         match self {
             Self::Decoded(value) => encode(value),
@@ -105,9 +105,9 @@ impl<T> Kept<T> {
 
 /// What one index segment adds to a [`SavedState`].
 pub struct SegmentChanges {
-    checkpoint: Kept<Checkpoint>,
+    checkpoint: MaybeDecoded<Checkpoint>,
     cut: (Option<LogId>, Option<u64>),
-    consumers: Changes<Key, Kept<Arc<Consumer>>>,
+    consumers: Changes<Key, MaybeDecoded<Arc<Consumer>>>,
     /// The segment's delta. Its consumers have been moved to `consumers`.
     delta: Delta,
 }
@@ -117,9 +117,9 @@ impl SegmentChanges {
         let consumers = std::mem::take(&mut delta.consumers).into_iter();
         Self {
             cut: (checkpoint.cut, checkpoint.cut_entry),
-            checkpoint: Kept::Decoded(checkpoint),
+            checkpoint: MaybeDecoded::Decoded(checkpoint),
             consumers: consumers
-                .map(|(key, new)| (key, new.map(Kept::Decoded)))
+                .map(|(key, new)| (key, new.map(MaybeDecoded::Decoded)))
                 .collect(),
             delta,
         }
@@ -128,26 +128,26 @@ impl SegmentChanges {
 
 /// A state that is being rebuilt from disk: a snapshot, plus the changes of the later index segments.
 pub struct SavedState {
-    checkpoint: Kept<Checkpoint>,
+    checkpoint: MaybeDecoded<Checkpoint>,
     /// [`Checkpoint::cut`] and [`Checkpoint::cut_entry`].
     cut: (Option<LogId>, Option<u64>),
-    consumers: BTreeMap<Key, Kept<Arc<Consumer>>>,
-    sum: Sum,
+    consumers: BTreeMap<Key, MaybeDecoded<Arc<Consumer>>>,
+    sum: DeltaSum,
 }
 
 impl SavedState {
     /// Begins with the `checkpoint` and the `deltas` of a snapshot.
-    pub fn new(checkpoint: Checkpoint, deltas: Vec<Delta>, purpose: Purpose) -> Result<Self, DecodeError> {
+    pub fn new(checkpoint: Checkpoint, deltas: Vec<Delta>, purpose: SumPurpose) -> Result<Self, DecodeError> {
         let mut saved = Self {
             cut: (checkpoint.cut, checkpoint.cut_entry),
-            checkpoint: Kept::Decoded(Checkpoint::default()),
+            checkpoint: MaybeDecoded::Decoded(Checkpoint::default()),
             consumers: BTreeMap::new(),
-            sum: Sum::new(purpose),
+            sum: DeltaSum::new(purpose),
         };
         for delta in deltas {
             saved.add(SegmentChanges::new(Checkpoint::default(), delta))?;
         }
-        saved.checkpoint = Kept::Decoded(checkpoint);
+        saved.checkpoint = MaybeDecoded::Decoded(checkpoint);
         Ok(saved)
     }
 
@@ -170,10 +170,10 @@ impl SavedState {
                     .map(|kept| kept.bytes(|of| of.encode(PACKED_FORMAT)))
                     .unwrap_or_default()
             };
-            Ok((key, Some(Kept::Encoded(patch::read(reader, previous)?))))
+            Ok((key, Some(MaybeDecoded::Encoded(patch::read(reader, previous)?))))
         })?;
         Ok(SegmentChanges {
-            checkpoint: Kept::Encoded(checkpoint),
+            checkpoint: MaybeDecoded::Encoded(checkpoint),
             cut,
             consumers,
             delta: Delta::read(&mut reader)?,
@@ -196,7 +196,7 @@ impl SavedState {
         self.sum.add(changes.delta)
     }
 
-    fn finish(mut self) -> Result<(Checkpoint, Sum), DecodeError> {
+    fn finish(mut self) -> Result<(Checkpoint, DeltaSum), DecodeError> {
         let mut checkpoint = self.checkpoint.decode(Checkpoint::decode)?;
         (checkpoint.cut, checkpoint.cut_entry) = self.cut;
         for (key, kept) in self.consumers {

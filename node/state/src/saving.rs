@@ -9,12 +9,12 @@ use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
     Remembered, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps,
     Topics, UpkeepState,
-    delta::{Purpose, Sum},
+    delta::{SumPurpose, DeltaSum},
     index::GrowingSegment,
     jobs::Jobs,
     mutant::{self, Mutant},
     now::Format,
-    topic::Since,
+    topic::EncodingBaseline,
     topics::put_topic,
 };
 
@@ -38,7 +38,7 @@ impl State {
             ids,
             deltas,
         } = snapshot;
-        let mut sum = Sum::new(Purpose::State);
+        let mut sum = DeltaSum::new(SumPurpose::State);
         deltas.into_iter().try_for_each(|delta| sum.add(delta))?;
         Self::of_sum(limits, checkpoint, ids, sum, segments)
     }
@@ -47,7 +47,7 @@ impl State {
         limits: StateLimits,
         checkpoint: Checkpoint,
         ids: Vec<Remembered>,
-        mut sum: Sum,
+        mut sum: DeltaSum,
         segments: impl IntoIterator<Item = SegmentMeta>,
     ) -> Result<Self, DecodeError> {
         sum.cut = checkpoint.cut.map(|cut| cut.index);
@@ -143,7 +143,7 @@ impl State {
             &mut self.index.growing,
             GrowingSegment::starting_at(last.index + 1),
         );
-        let since = Since {
+        let since = EncodingBaseline {
             segment: grown.first_index,
             uncleaned: grown.uncleaned,
         };
@@ -267,7 +267,7 @@ impl State {
     pub fn snapshot(&self) -> Snapshot {
         let mut topics = BytesMut::new();
         for (name, topic) in self.topics.with_hidden(Bound::Unbounded) {
-            put_topic(&mut topics, name, Some(topic), Since::START);
+            put_topic(&mut topics, name, Some(topic), EncodingBaseline::START);
         }
         let whole = Delta {
             expired: self.upkeep.ages.expired_index(),

@@ -28,7 +28,7 @@ use crate::{
     journal::Journaled,
     mutant::{self, Mutant},
     now::Now,
-    topic::Work,
+    topic::WorkBudget,
 };
 
 /// The encoded size of a [`PastRun`] is at most this.
@@ -39,7 +39,7 @@ const RUN_BYTES: usize = 48;
 pub struct Schedules {
     /// The schedules by their keys.
     pub(crate) by_name: Journaled<Arc<str>, Scheduled>,
-    by_topic: BTreeMap<String, OfTopic>,
+    by_topic: BTreeMap<String, TopicScheduleKeys>,
     /// The total size of the schedules' declarations, which [`MAX_SCHEDULES_BYTES`] limits.
     declared_bytes: usize,
     /// An upper bound for the encoded size of all schedules, including their keys and remembered runs.
@@ -48,7 +48,7 @@ pub struct Schedules {
 
 /// The keys of a topic's schedules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct OfTopic {
+struct TopicScheduleKeys {
     keys: BTreeSet<Arc<str>>,
     /// Maps the offset of each remembered run to the key of its schedule.
     by_offset: BTreeMap<u64, Arc<str>>,
@@ -287,9 +287,9 @@ impl Schedules {
     }
 
     /// Removes schedules of `topic` until the budget `work` is used up. Returns true if all are removed.
-    pub(crate) fn remove_some(&mut self, topic: &str, work: &mut Work) -> bool {
+    pub(crate) fn remove_some(&mut self, topic: &str, work: &mut WorkBudget) -> bool {
         while let Some(key) = self.by_topic.get(topic).and_then(|of| of.keys.first()).cloned() {
-            if !work.take(Work::REMOVAL) {
+            if !work.take(WorkBudget::REMOVAL) {
                 return false;
             }
             self.remove(&key);
@@ -330,7 +330,7 @@ impl Schedules {
     }
 
     pub(crate) fn check(&self) -> Checked {
-        let is_single = |of: &OfTopic| of.keys.iter().is_sorted_by(|a, b| name_of(a) < name_of(b));
+        let is_single = |of: &TopicScheduleKeys| of.keys.iter().is_sorted_by(|a, b| name_of(a) < name_of(b));
         let holds = *self == Self::new(self.by_name.clone()) && self.by_topic.values().all(is_single);
         Invariant::ScheduleList.require(holds, &[])
     }

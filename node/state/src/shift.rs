@@ -3,12 +3,12 @@
 
 /// A constant shift that maps the time `from_ms` to `to_ms`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shift {
+pub(crate) struct TimeShift {
     pub from_ms: u64,
     pub to_ms: u64,
 }
 
-impl Shift {
+impl TimeShift {
     /// Shifts the time `ms`. `u64::MAX` means "never" and is unchanged. A result below zero becomes 0.
     pub(crate) fn of(self, ms: u64) -> u64 {
         if ms == u64::MAX {

@@ -9,7 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};
 
-use crate::{Checkpoint, Delta, Remembered, delta::Sum};
+use crate::{Checkpoint, Delta, Remembered, delta::DeltaSum};
 
 /// The state after one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Snapshot {
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
         let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);
         let sum = || {
-            let mut sum = Sum::default();
+            let mut sum = DeltaSum::default();
             self.deltas.iter().try_for_each(|delta| sum.add(delta.clone()))?;
             sum.cut = self.checkpoint.cut.map(|cut| cut.index);
             Ok::<_, DecodeError>(sum)

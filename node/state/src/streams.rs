@@ -20,7 +20,7 @@ pub(crate) use self::changes::{Changed, require};
 pub use self::{
     copies::StreamCopy,
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
-    news::{Advisory, News},
+    news::{Advisory, StreamEvent},
 };
 use crate::{Consumers, Invariant, Kind, Topics, invariant::Checked};
 
@@ -88,7 +88,7 @@ pub struct Streams {
     /// their changes.
     pub tasks: LeaderTasks,
     /// The events of the current entry, to be sent to core NATS subscribers.
-    pub(crate) news: Vec<News>,
+    pub(crate) news: Vec<StreamEvent>,
 }
 
 impl Streams {

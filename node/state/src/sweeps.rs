@@ -18,13 +18,13 @@ use crate::{
     Invariant, Key,
     invariant::Checked,
     mutant,
-    topic::{Purge, Work},
+    topic::{Purge, WorkBudget},
 };
 
 /// Returns a work budget worth about 4 ms. Applying a log entry may spend this much on queued sweeps, and the same
 /// again on the entry's own requests.
-pub(super) fn work_per_entry() -> Work {
-    Work(small_records() * Work::REMOVAL)
+pub(super) fn work_per_entry() -> WorkBudget {
+    WorkBudget(small_records() * WorkBudget::REMOVAL)
 }
 
 /// Returns how many records a purge can delete within one entry.
@@ -34,8 +34,8 @@ pub(super) fn small_records() -> u64 {
 
 /// Returns the minimum budget of a request, which applies even if the entry's budget is used up. It suffices to purge
 /// all versions of one key in a NATS key-value bucket.
-pub(super) fn least_work() -> Work {
-    Work(work_per_entry().0 / 32)
+pub(super) fn least_work() -> WorkBudget {
+    WorkBudget(work_per_entry().0 / 32)
 }
 
 /// Maximum number of unfinished sweeps. At this limit, requests that could add a sweep are refused.
@@ -51,7 +51,7 @@ pub struct Sweeps {
     /// serves replies, and never affects `apply`.
     ended: VecDeque<(u64, Arc<str>, u64)>,
     /// The remaining work budget for the requests of the current entry.
-    pub(super) work: Work,
+    pub(super) work: WorkBudget,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

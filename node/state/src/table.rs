@@ -22,7 +22,7 @@ use wiber_protocol::stream_op::Life;
 use self::{
     keys::Keys,
     list::List,
-    row::{Numbers, key_id},
+    row::{PackedRow, key_id},
 };
 pub use self::{keys::Versions, row::Row, terms::DeliveryTerms};
 pub(crate) use self::{
@@ -99,7 +99,7 @@ impl Table {
         self.get(self.results.first()?[0])
     }
 
-    fn row(&self, numbers: Numbers) -> Row<'_> {
+    fn row(&self, numbers: PackedRow) -> Row<'_> {
         Row::of(numbers, &self.keys)
     }
 
@@ -187,7 +187,7 @@ impl Table {
     }
 
     /// Appends a row. The caller has already added its offset to the versions of its key.
-    fn push_row(&mut self, numbers: Numbers) {
+    fn push_row(&mut self, numbers: PackedRow) {
         let row = Row::of(numbers, &self.keys);
         self.expiries.extend(row.expiry());
         self.light_rows += u64::from(row.is_light);

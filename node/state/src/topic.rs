@@ -24,9 +24,9 @@ use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
-    ends::{Cause, Ends},
-    form::Since,
-    purge::{Keys, Purge, Work},
+    ends::{Cause, DeletionCounts},
+    form::EncodingBaseline,
+    purge::{Keys, Purge, WorkBudget},
 };
 use super::{Table, extent::Run};
 use crate::{Invariant, invariant::Checked};
@@ -70,7 +70,7 @@ pub struct Topic {
     /// Where the topic's records are in the growing index segment, oldest first. Each log entry that holds records of
     /// this topic has one `Run`.
     runs: Vec<Run>,
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<RareFields>>,
     has_settings: bool,
     /// Whether the topic has changed since the last index segment was sealed.
     pub(super) is_changed: bool,
@@ -78,11 +78,11 @@ pub struct Topic {
 
 /// The fields that most topics do not need.
 #[derive(Clone, Debug, Default)]
-struct Rare {
+struct RareFields {
     /// The topic's settings, or `None` if they equal the defaults.
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
-    ends: Option<Box<Ends>>,
+    ends: Option<Box<DeletionCounts>>,
     /// The new locations of the untracked records (those in spans) that cleaning has copied, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,
@@ -234,7 +234,7 @@ impl Topic {
             .range(self.spans.partition_point(|span| span.end() <= offset)..)
     }
 
-    fn rare_mut(&mut self) -> &mut Rare {
+    fn rare_mut(&mut self) -> &mut RareFields {
         self.rare.get_or_insert_default()
     }
 

@@ -22,7 +22,7 @@ use crate::{
     mutant,
     now::Now,
     sorted::reindex,
-    topic::{Cause, Purge, Since, Work},
+    topic::{Cause, Purge, EncodingBaseline, WorkBudget},
     weight::weight,
 };
 
@@ -35,7 +35,7 @@ pub fn is_hidden(topic: &str) -> bool {
 }
 
 /// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
-pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: Since) {
+pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: EncodingBaseline) {
     put_bytes(out, name.as_bytes());
     out.put_u8(u8::from(topic.is_some()));
     if let Some(topic) = topic {
@@ -62,7 +62,7 @@ pub struct Totals {
 
 /// What the [`Summary`] knows about one topic.
 #[derive(Clone, Copy, Default)]
-struct Facts {
+struct SummaryRow {
     totals: Totals,
     due_ms: Option<u64>,
     aged_ms: Option<u64>,
@@ -112,7 +112,7 @@ pub struct Topics {
     garbage: Vec<Table>,
 }
 
-impl Facts {
+impl SummaryRow {
     fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
         // Unlike notes, read markers count, because versions without them count their records, too.
@@ -143,7 +143,7 @@ impl Facts {
 }
 
 impl Summary {
-    fn update(&mut self, name: &Arc<str>, old: Facts, new: Facts) {
+    fn update(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
         self.people.update(name, old.written, new.written);
         self.update_sums(name, old, new);
     }
@@ -155,13 +155,13 @@ impl Summary {
             ..Self::default()
         };
         for (name, topic) in topics {
-            summary.update_sums(name, Facts::default(), Facts::of(name, topic));
+            summary.update_sums(name, SummaryRow::default(), SummaryRow::of(name, topic));
         }
         summary
     }
 
     /// Updates everything but `people`.
-    fn update_sums(&mut self, name: &Arc<str>, old: Facts, new: Facts) {
+    fn update_sums(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
         const LATEST: usize = 4 * STATUS_TOPICS;
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
@@ -190,9 +190,9 @@ impl Summary {
     }
 
     fn edit<T>(&mut self, name: &Arc<str>, topic: &mut Topic, change: impl FnOnce(&mut Topic) -> T) -> T {
-        let old = Facts::of(name, topic);
+        let old = SummaryRow::of(name, topic);
         let result = change(topic);
-        self.update(name, old, Facts::of(name, topic));
+        self.update(name, old, SummaryRow::of(name, topic));
         result
     }
 }
@@ -321,7 +321,7 @@ impl Topics {
         let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
             let topic = Topic::new(created_index);
             self.summary
-                .update(name, Facts::default(), Facts::of(name, &topic));
+                .update(name, SummaryRow::default(), SummaryRow::of(name, &topic));
             Box::new(topic)
         });
         if !std::mem::replace(&mut topic.is_changed, true) {
@@ -372,7 +372,7 @@ impl Topics {
     }
 
     /// Continues a purge of the topic `name` with [`Topic::purge_some`]. Returns whether the purge is complete.
-    pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: (&mut Work, u64)) -> bool {
+    pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: (&mut WorkBudget, u64)) -> bool {
         let mut garbage = Vec::new();
         let is_complete = self.cancel(name, |topic| topic.purge_some(purge, work, &mut garbage));
         self.garbage.append(&mut garbage);
@@ -524,7 +524,7 @@ impl Topics {
         }
         let (name, topic) = self.by_name.remove_entry(name)?;
         self.summary
-            .update(&name, Facts::of(&name, &topic), Facts::default());
+            .update(&name, SummaryRow::of(&name, &topic), SummaryRow::default());
         self.changed.push(name.clone());
         Some(name)
     }
@@ -537,7 +537,7 @@ impl Topics {
     /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
     /// the segment's table of runs. `rounded_ms` is set only in log format 1, where it is the replicated clock's time
     /// to pass to [`Topic::round_age`].
-    pub(super) fn seal(&mut self, since: Since, rounded_ms: Option<u64>) -> (Bytes, Vec<(u32, u64)>) {
+    pub(super) fn seal(&mut self, since: EncodingBaseline, rounded_ms: Option<u64>) -> (Bytes, Vec<(u32, u64)>) {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_unstable();
         changed.dedup();

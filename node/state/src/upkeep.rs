@@ -8,14 +8,14 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Ages, Chunks, Index, Invariant, Topic, Topics, mutant, sweeps::work_per_entry, topic::Work,
+    Ages, Chunks, Index, Invariant, Topic, Topics, mutant, sweeps::work_per_entry, topic::WorkBudget,
     weight::weight,
 };
 
 /// A pass that changes every topic while one log entry is applied. The state's lock is released between the steps of
 /// the pass, but no other entry is applied until the pass ends.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Walk {
+pub(crate) struct TopicPass {
     /// Retention has deleted the records up to this entry.
     expired: Option<u64>,
     /// The log is deleted up to this entry.
@@ -43,7 +43,7 @@ pub struct UpkeepState {
     pub chunks: Chunks,
     pub ages: Ages,
     /// The unfinished work of the current entry, see [`crate::State::begin`].
-    pub(crate) walk: Option<Walk>,
+    pub(crate) walk: Option<TopicPass>,
 }
 
 impl UpkeepState {
@@ -98,7 +98,7 @@ impl UpkeepState {
         is_step
     }
 
-    /// Continues the current `Walk` over the topics, if any, by one bounded step. Returns true only if this step
+    /// Continues the current `TopicPass` over the topics, if any, by one bounded step. Returns true only if this step
     /// completes a deletion by retention.
     pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
@@ -108,7 +108,7 @@ impl UpkeepState {
         let mut work = work_per_entry();
         let change = |topic: &mut Topic| {
             let is_done =
-                work.take(Work::SEARCH) && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
+                work.take(WorkBudget::SEARCH) && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
             if let Some(cut) = walk.cut.filter(|_| is_done) {
                 topic.forget_places(cut);
             }
@@ -116,7 +116,7 @@ impl UpkeepState {
         };
         self.walk = topics
             .edit_from(&walk.next, change)
-            .map(|next| Walk { next, ..walk });
+            .map(|next| TopicPass { next, ..walk });
         deletes && self.walk.is_none()
     }
 

@@ -15,7 +15,7 @@ pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
 
 /// The place in the log where some live records are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Home {
+pub(super) enum LogLocation {
     /// The records have this address. They are in the chunk that covers the address or, without such a chunk, in the
     /// log entry with this index.
     Origin(u64),

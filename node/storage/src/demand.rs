@@ -2,7 +2,7 @@
 
 /// What the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Demand {
+pub(crate) struct ExtraReserve {
     /// See [`crate::Log::reserve_extra`].
     pub(crate) extra_bytes: u64,
     /// See [`crate::Log::reserve_for_copies`].
@@ -14,11 +14,11 @@ pub(crate) struct Demand {
     purged_bytes: u64,
     /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes it.
     settled_bytes: u64,
-    /// The number of [`crate::Loan`]s. While there is one, the reservation does not grow.
+    /// The number of [`crate::ReserveLoan`]s. While there is one, the reservation does not grow.
     pub(crate) loans: u32,
 }
 
-impl Demand {
+impl ExtraReserve {
     /// Notes that so many bytes of the oldest file are purged.
     pub(crate) fn note_purged(&mut self, bytes: u64) {
         if bytes != self.purged_bytes {
@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn a_cut_within_a_file_leaves_the_space_for_the_rest_of_its_step() {
-        let mut demand = Demand {
+        let mut demand = ExtraReserve {
             for_copies: 40,
             copied_bytes: 50,
-            ..Demand::default()
+            ..ExtraReserve::default()
         };
         demand.note_purged(60);
         assert_eq!(demand.unspent_bytes(), 40);

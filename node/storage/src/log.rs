@@ -35,10 +35,10 @@ use crate::{
     writer_thread,
 };
 
-pub use self::places::Place;
+pub use self::places::FramePosition;
 pub use self::{
     check::{Scrubbed, is_damage},
-    space::{Loan, Reserved},
+    space::{ReserveLoan, Reserved},
 };
 
 /// A segmented log with one writer. Clones share the log. The writer ends when the last clone is dropped, or at

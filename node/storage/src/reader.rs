@@ -19,13 +19,13 @@ const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 /// The entries `from..to`, or `only` some of them.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct WantedEntries<'a> {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) only: Option<&'a [u64]>,
 }
 
-impl Wanted<'_> {
+impl WantedEntries<'_> {
     pub(crate) fn range(from: u64, to: u64) -> Self {
         Self { from, to, only: None }
     }
@@ -96,7 +96,7 @@ impl<'a> FrameRange<'a> {
 pub(crate) fn read_entries(
     file: &dyn DiskFile,
     range: FrameRange<'_>,
-    wanted @ Wanted { from, to, .. }: Wanted<'_>,
+    wanted @ WantedEntries { from, to, .. }: WantedEntries<'_>,
     max_bytes: usize,
 ) -> io::Result<Vec<StoredEntry>> {
     let spacing = usize::try_from(SPARSE_INDEX_SPACING_BYTES).unwrap_or(MAX_CHUNK_BYTES);

@@ -220,7 +220,7 @@ fn examine_blank(dir: &Path, listing: Listing, disk: &dyn Disk) -> Result<Plan, 
 }
 
 /// The last saved commit position.
-type Hint = Option<Committed>;
+type CommitHint = Option<Committed>;
 
 /// Reads the commit position. Ignores an unreadable file, because a power failure can damage this file: it is written
 /// without a flush.
@@ -229,7 +229,7 @@ fn examine_committed(
     listing: &Listing,
     stamp: Stamp,
     disk: &dyn Disk,
-) -> Result<(Option<Slots>, Hint), OpenError> {
+) -> Result<(Option<Slots>, CommitHint), OpenError> {
     if !listing.has_committed {
         return Ok((None, None));
     }

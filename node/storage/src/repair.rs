@@ -21,7 +21,7 @@ use crate::{
 const COPY_BYTES: usize = 1 << 20;
 
 /// An opened log, ready for the writer.
-pub(crate) struct Ready {
+pub(crate) struct OpenedLog {
     pub(crate) state: State,
     pub(crate) vote: Slots,
     pub(crate) start_slots: Slots,
@@ -37,7 +37,7 @@ pub(crate) fn apply_plan(
     dir: &Path,
     options: &LogOptions,
     disk: &dyn Disk,
-) -> Result<Ready, Failure> {
+) -> Result<OpenedLog, Failure> {
     match plan {
         Plan::Blank { leftovers } => make(&leftovers, dir, options, disk),
         Plan::Resume(resume) => Resuming { dir, options, disk }.run(*resume),
@@ -45,7 +45,7 @@ pub(crate) fn apply_plan(
 }
 
 /// Creates a new log. The `vote` file is created last and marks the log as complete.
-fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<Ready, Failure> {
+fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<OpenedLog, Failure> {
     unlink_all(leftovers, dir, disk)?;
     let stamp = options.stamp;
     let start = Start::default();
@@ -73,7 +73,7 @@ fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk
         vec![Segment::new(id, tail.header)],
     );
     let recovered = Recovered::default();
-    Ok(Ready {
+    Ok(OpenedLog {
         state,
         vote,
         start_slots,
@@ -92,7 +92,7 @@ struct Resuming<'a> {
 }
 
 impl Resuming<'_> {
-    fn run(&self, mut found: Resume) -> Result<Ready, Failure> {
+    fn run(&self, mut found: Resume) -> Result<OpenedLog, Failure> {
         // A lost tail must be on disk before its traces are removed.
         Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
@@ -135,7 +135,7 @@ impl Resuming<'_> {
             found.terms,
             found.segments,
         );
-        Ok(Ready {
+        Ok(OpenedLog {
             state,
             vote: found.vote_slots,
             start_slots: found.start_slots,

@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     api::{Done, FileDamage},
-    demand::Demand,
+    demand::ExtraReserve,
     entry::{Mark, StoredEntry},
     format::frame_bytes,
     gap::Patch,
@@ -139,7 +139,7 @@ impl Phase {
     }
 }
 
-pub(crate) struct Locked {
+pub(crate) struct LockedState {
     pub(crate) state: State,
     pub(crate) phase: Phase,
     queue: VecDeque<Task>,
@@ -156,13 +156,13 @@ pub(crate) struct Locked {
     pub(crate) has_disk_space: bool,
     /// How much of the reserved disk space was left at the last check.
     pub(crate) spare_bytes: u64,
-    pub(crate) demand: Demand,
+    pub(crate) demand: ExtraReserve,
     /// Whether the writer has its own thread. Without one, callers must not wait for space in the queue, because
     /// nothing would empty it.
     pub(crate) has_thread: bool,
 }
 
-impl Locked {
+impl LockedState {
     fn is_full(&self) -> bool {
         self.queue_bytes >= QUEUE_BYTES || self.queue.len() >= QUEUE_COMMANDS
     }
@@ -187,7 +187,7 @@ impl Locked {
 }
 
 pub(crate) struct Shared {
-    locked: Mutex<Locked>,
+    locked: Mutex<LockedState>,
     /// Wakes the writer when there is work or the log was closed.
     work: Condvar,
     /// Wakes the callers that wait for space in the queue, after the writer has emptied it.
@@ -200,7 +200,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(state: State) -> Self {
         Self {
-            locked: Mutex::new(Locked {
+            locked: Mutex::new(LockedState {
                 state,
                 phase: Phase::Open,
                 queue: VecDeque::new(),
@@ -211,7 +211,7 @@ impl Shared {
                 unflushed_bytes: 0,
                 has_disk_space: true,
                 spare_bytes: 0,
-                demand: Demand::default(),
+                demand: ExtraReserve::default(),
                 has_thread: false,
             }),
             work: Condvar::new(),
@@ -221,13 +221,13 @@ impl Shared {
         }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Locked> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LockedState> {
         self.locked.lock()
     }
 
     /// Waits until the queue has space, then returns the lock. Does not wait if the log is closed, has failed or has no
     /// writer thread.
-    pub(crate) fn lock_when_queue_has_space(&self) -> MutexGuard<'_, Locked> {
+    pub(crate) fn lock_when_queue_has_space(&self) -> MutexGuard<'_, LockedState> {
         let mut locked = self.locked.lock();
         while locked.is_full() && locked.has_thread && locked.phase == Phase::Open {
             self.queue_taken.wait(&mut locked);
@@ -235,7 +235,7 @@ impl Shared {
         locked
     }
 
-    pub(crate) fn push(&self, locked: &mut Locked, task: Task) {
+    pub(crate) fn push(&self, locked: &mut LockedState, task: Task) {
         if let Task::Append { entries, .. } = &task {
             locked.queue_bytes += entries.iter().map(|entry| entry.bytes.len()).sum::<usize>();
             locked.unflushed_bytes += entries

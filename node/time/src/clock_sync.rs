@@ -31,7 +31,7 @@ mod phase;
 mod votes;
 mod wall_clocks;
 
-pub use self::news::{News, span};
+pub use self::news::{SyncEvent, span};
 use self::phase::Phase;
 use wiber_protocol::probe::{AnnouncedCourse, ClockAnswer};
 
@@ -59,7 +59,7 @@ pub const UPDATE_INTERVAL_NS: i64 = 100 * MS;
 
 /// The identity of this node's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Own {
+pub struct ClockIdentity {
     pub name: String,
     /// Identifies the machine whose clock the node reads; 0 if unknown.
     pub machine: u64,
@@ -85,7 +85,7 @@ pub struct View {
 /// The clock synchronisation of one node: its cluster time and its measurements of the peers' clocks.
 #[derive(Clone, Debug)]
 pub struct ClockSync {
-    own: Own,
+    own: ClockIdentity,
     votes: Votes,
     peers: Vec<Peer>,
     phase: Phase,
@@ -101,12 +101,12 @@ pub struct ClockSync {
     started_ns: Option<i64>,
     clock_steps: u64,
     cluster_steps: u64,
-    news: Vec<News>,
+    news: Vec<SyncEvent>,
 }
 
 impl ClockSync {
     /// Creates the state of a node that does not know its peers yet.
-    pub fn new(own: Own) -> Self {
+    pub fn new(own: ClockIdentity) -> Self {
         Self {
             own,
             votes: Votes::default(),
@@ -162,7 +162,7 @@ impl ClockSync {
         &self.peers
     }
 
-    pub fn own(&self) -> &Own {
+    pub fn own(&self) -> &ClockIdentity {
         &self.own
     }
 
@@ -188,7 +188,7 @@ impl ClockSync {
     }
 
     /// Returns the clock events since the last call.
-    pub fn take_news(&mut self) -> Vec<News> {
+    pub fn take_news(&mut self) -> Vec<SyncEvent> {
         std::mem::take(&mut self.news)
     }
 
@@ -249,7 +249,7 @@ impl ClockSync {
             && peer.should_log(now.mono_ns)
         {
             let name = peer.name.clone();
-            self.news.push(News::Discarded(name, restart));
+            self.news.push(SyncEvent::Discarded(name, restart));
         }
         if outcome != Outcome::Refused {
             peer.check_truth(now, machine);
@@ -278,8 +278,8 @@ impl ClockSync {
         self.advance_phase(now);
         self.update_reading(now);
         match (was_synchronised, self.reading.bound) {
-            (false, Some(bound)) => self.news.push(News::Synchronised { bound_ns: bound.ns }),
-            (true, None) => self.news.push(News::Unsynchronised {
+            (false, Some(bound)) => self.news.push(SyncEvent::Synchronised { bound_ns: bound.ns }),
+            (true, None) => self.news.push(SyncEvent::Unsynchronised {
                 reason: self.reason.clone().unwrap_or_default(),
             }),
             _ => {}
@@ -302,7 +302,7 @@ impl ClockSync {
                 .iter_mut()
                 .for_each(|peer| peer.ignore_earlier_answers(now.mono_ns));
             self.clock_steps += 1;
-            self.news.push(News::ClockSet { by_ns });
+            self.news.push(SyncEvent::ClockSet { by_ns });
         }
     }
 

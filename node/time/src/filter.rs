@@ -33,17 +33,17 @@ pub struct Sample {
 
 /// The error for timestamps that contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Impossible;
+pub struct ImpossibleTimestamps;
 
 impl Sample {
     /// Computes a sample from the four timestamps of a probe. Fails if they contradict each other, for example if the
     /// answer arrived before the probe was sent.
-    pub fn of(t1: i64, t2: i64, t3: i64, t4: i64) -> Result<Self, Impossible> {
+    pub fn of(t1: i64, t2: i64, t3: i64, t4: i64) -> Result<Self, ImpossibleTimestamps> {
         let (took, elsewhere) = (t4.saturating_sub(t1), t3.saturating_sub(t2));
         // Allow a small contradiction, because the clocks may run at different rates or count only whole microseconds.
         let slack = 1_000 + drifted(took, MAX_RATE_PPB);
         if took < 0 || elsewhere < 0 || elsewhere > took.saturating_add(slack) {
-            return Err(Impossible);
+            return Err(ImpossibleTimestamps);
         }
         let (lo, hi) = (t3.saturating_sub(t4), t2.saturating_sub(t1));
         Ok(Self {
@@ -138,12 +138,12 @@ mod tests {
 
     #[test]
     fn impossible_timestamps_are_refused() {
-        assert_eq!(Sample::of(100, 0, 0, 99), Err(Impossible));
-        assert_eq!(Sample::of(0, 9_000, 8_000, 100 * US), Err(Impossible));
-        assert_eq!(Sample::of(0, 0, 5 * MS, MS), Err(Impossible));
+        assert_eq!(Sample::of(100, 0, 0, 99), Err(ImpossibleTimestamps));
+        assert_eq!(Sample::of(0, 9_000, 8_000, 100 * US), Err(ImpossibleTimestamps));
+        assert_eq!(Sample::of(0, 0, 5 * MS, MS), Err(ImpossibleTimestamps));
         assert_eq!(
             Sample::of(i64::MIN, i64::MAX, i64::MIN, i64::MAX),
-            Err(Impossible)
+            Err(ImpossibleTimestamps)
         );
     }
 

@@ -30,7 +30,7 @@ mod report;
 
 pub use self::{
     clock_model::{ClockModel, Stamp},
-    clock_sync::{ClockSync, News, span},
+    clock_sync::{ClockSync, SyncEvent, span},
     interval::Interval,
     now::Now,
     peer::Votes,

@@ -36,7 +36,7 @@ struct Pending {
 
 /// The newest answer of a peer.
 #[derive(Clone, Copy, Debug)]
-pub struct Heard {
+pub struct NewestAnswer {
     pub answer: ClockAnswer,
     /// The time at which the answered probe was sent, by this node's monotonic clock.
     pub asked_ns: i64,
@@ -83,13 +83,13 @@ pub struct Peer {
     filter: Filter,
     drift: Drift,
     phi: Phi,
-    heard: Option<Heard>,
-    pub counted: Counted,
+    heard: Option<NewestAnswer>,
+    pub counted: ProbeCounters,
 }
 
 /// The counters of a peer's probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct ProbeCounters {
     pub sent: u64,
     pub answered: u64,
     pub refused: u64,
@@ -114,7 +114,7 @@ impl Peer {
             drift: Drift::default(),
             phi: Phi::default(),
             heard: None,
-            counted: Counted::default(),
+            counted: ProbeCounters::default(),
         }
     }
 
@@ -127,7 +127,7 @@ impl Peer {
         self.interval_ns
     }
 
-    pub fn heard(&self) -> Option<&Heard> {
+    pub fn heard(&self) -> Option<&NewestAnswer> {
         self.heard.as_ref()
     }
 
@@ -174,7 +174,7 @@ impl Peer {
             .heard
             .map_or(asked.next_after_ns, |heard| heard.next_after_ns);
         self.phi.heard(received_ns, planned_ns);
-        self.heard = Some(Heard {
+        self.heard = Some(NewestAnswer {
             answer,
             asked_ns: asked.sent_ns,
             at_ns: received_ns,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use wiber_client::SubscriptionEvent;
 
 use super::{
-    limits::{Account, Pace},
+    limits::{Account, WaitingRateLimit},
     payload::publication,
     store::{Following, size_of_body},
     wire::{
@@ -73,7 +73,7 @@ impl Cursor {
             Some(_) => {}
         }
         if record.line.offset <= self.following.end {
-            let until = account.spend(Pace::Records, size_of_body(&record.line), Instant::now());
+            let until = account.spend(WaitingRateLimit::Records, size_of_body(&record.line), Instant::now());
             self.pause = until.map(|until| Box::pin(sleep_until(until + PAUSE_STEP)));
         }
         let encoding = match codec {

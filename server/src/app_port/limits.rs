@@ -85,7 +85,7 @@ pub(super) enum Rate {
 
 /// A use that waits beyond its rate.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pace {
+pub(super) enum WaitingRateLimit {
     /// All frames and commands, so that refusals take little of the gateway's time, too.
     Input,
     /// Records that are read from the log for this user alone.
@@ -133,7 +133,7 @@ impl Account {
         let paid_at = &mut self.rates.lock()[rate as usize];
         let later = now.max(*paid_at) + period / count;
         if later > now + period.max(BURST) {
-            self.spend_units(Pace::Input, |_| REFUSAL_UNITS, now);
+            self.spend_units(WaitingRateLimit::Input, |_| REFUSAL_UNITS, now);
             return Err(Refusal::too_fast(cause, &format!("a user has {count} {unit}")));
         }
         *paid_at = later;
@@ -146,12 +146,12 @@ impl Account {
     }
 
     /// Counts one item of this size. Returns until when the user must wait, if at all.
-    pub(super) fn spend(&self, pace: Pace, bytes: usize, now: Instant) -> Option<Instant> {
+    pub(super) fn spend(&self, pace: WaitingRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
     }
 
-    fn spend_units(&self, pace: Pace, units: impl Fn(u32) -> u32, now: Instant) -> Option<Instant> {
+    fn spend_units(&self, pace: WaitingRateLimit, units: impl Fn(u32) -> u32, now: Instant) -> Option<Instant> {
         let Limits {
             messages_per_s,
             reads_per_s,
@@ -160,11 +160,11 @@ impl Account {
         } = self.limits;
         let (per_s, unit_bytes) = match pace {
             // A command and its frame count as one each.
-            Pace::Input => (
+            WaitingRateLimit::Input => (
                 messages_per_s.saturating_add(reads_per_s).saturating_mul(4),
                 (size_bytes / 16).max(4 << 10),
             ),
-            Pace::Records => (reads_per_s.saturating_mul(RECORDS_PER_READ), 1 << 10),
+            WaitingRateLimit::Records => (reads_per_s.saturating_mul(RECORDS_PER_READ), 1 << 10),
         };
         let paid_at = &mut self.paces.lock()[pace as usize];
         *paid_at = now.max(*paid_at) + SECOND * units(unit_bytes) / per_s;
@@ -193,7 +193,7 @@ mod tests {
         let account = Account::new(Limits::with(&[]).unwrap(), now);
         let taken = |rate, at| (0..1_000).filter(|_| account.take(rate, at).is_ok()).count();
         assert_eq!([now, now + SECOND].map(|at| taken(Rate::Messages, at)), [100, 20]);
-        assert!(account.spend(Pace::Input, 0, now).is_some());
+        assert!(account.spend(WaitingRateLimit::Input, 0, now).is_some());
         assert_eq!(taken(Rate::Conversations, now), 60);
         assert!(!account.is_settled(now + HOUR / 2) && account.is_settled(now + HOUR));
     }
@@ -202,7 +202,7 @@ mod tests {
     fn large_records_count_by_their_size() {
         let now = Instant::now();
         let account = Account::new(Limits::with(&["reads=1".to_owned()]).unwrap(), now);
-        assert_eq!(account.spend(Pace::Records, 499 << 10, now), None);
-        assert_eq!(account.spend(Pace::Records, 99 << 10, now), Some(now + SECOND));
+        assert_eq!(account.spend(WaitingRateLimit::Records, 499 << 10, now), None);
+        assert_eq!(account.spend(WaitingRateLimit::Records, 99 << 10, now), Some(now + SECOND));
     }
 }

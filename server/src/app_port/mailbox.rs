@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    refusal::{Ending, Refusal},
+    refusal::{UnsubscribeReason, Refusal},
     wire::{Codec, reply::Reply},
 };
 use crate::connections::{Charge, Connection};
@@ -14,12 +14,12 @@ use crate::connections::{Charge, Connection};
 /// A socket is closed as slow when more events than this wait for it.
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
-pub(super) enum Letter {
+pub(super) enum MailboxItem {
     Frame(Bytes),
     /// A frame that only a user who may subscribe to this channel gets.
     About(Arc<str>, Bytes),
     /// Ends the subscription to this channel.
-    End(Arc<str>, Ending),
+    End(Arc<str>, UnsubscribeReason),
 }
 
 pub(super) struct Mailbox {
@@ -30,7 +30,7 @@ pub(super) struct Mailbox {
 
 #[derive(Default)]
 struct Contents {
-    letters: Vec<(Letter, Charge)>,
+    letters: Vec<(MailboxItem, Charge)>,
     event_bytes: usize,
     closed: Option<Refusal>,
     reader: Option<Waker>,
@@ -55,16 +55,16 @@ impl Mailbox {
     pub(super) fn reply(&self, reply: &Reply) {
         let frame = self.codec.encode(reply);
         let (charge, mut contents) = (self.connection.charge(frame.len()), self.contents.lock());
-        contents.letters.push((Letter::Frame(frame), charge));
+        contents.letters.push((MailboxItem::Frame(frame), charge));
         contents.wake();
     }
 
     /// Adds an event.
-    pub(super) fn post(&self, letter: Letter) {
-        let bytes = size_of::<Letter>()
+    pub(super) fn post(&self, letter: MailboxItem) {
+        let bytes = size_of::<MailboxItem>()
             + match &letter {
-                Letter::Frame(frame) | Letter::About(_, frame) => frame.len(),
-                Letter::End(..) => 0,
+                MailboxItem::Frame(frame) | MailboxItem::About(_, frame) => frame.len(),
+                MailboxItem::End(..) => 0,
             };
         let mut contents = self.contents.lock();
         if contents.event_bytes > MAX_EVENT_BYTES {
@@ -88,7 +88,7 @@ impl Mailbox {
     }
 
     /// Takes all letters, or returns why the socket must close. The next change wakes `reader`.
-    pub(super) fn take(&self, reader: &Waker) -> Result<impl Iterator<Item = Letter> + use<>, Refusal> {
+    pub(super) fn take(&self, reader: &Waker) -> Result<impl Iterator<Item = MailboxItem> + use<>, Refusal> {
         let mut contents = self.contents.lock();
         if let Some(reason) = &contents.closed {
             return Err(reason.clone());

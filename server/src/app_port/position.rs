@@ -23,13 +23,13 @@ impl fmt::Display for Epoch {
 
 /// The offsets that a topic stores.
 #[derive(Clone, Debug)]
-pub(super) struct Extent {
+pub(super) struct StoredOffsets {
     pub epoch: Epoch,
     pub log_start_offset: u64,
     pub high_watermark: u64,
 }
 
-impl From<&TopicEnd> for Extent {
+impl From<&TopicEnd> for StoredOffsets {
     fn from(end: &TopicEnd) -> Self {
         Self {
             epoch: Epoch {
@@ -42,7 +42,7 @@ impl From<&TopicEnd> for Extent {
     }
 }
 
-impl Extent {
+impl StoredOffsets {
     /// Returns whether a client that has everything up to `offset` can get all that follows.
     /// At offset 0 the client has nothing, so any epoch will do.
     pub(super) fn continues(&self, offset: u64, epoch: &str) -> bool {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_position_holds_only_in_its_epoch_and_without_a_deletion_behind_it() {
-        let extent = |log_start_offset| Extent {
+        let extent = |log_start_offset| StoredOffsets {
             epoch: Epoch {
                 cluster: "c".into(),
                 origin: Some(7),

@@ -147,7 +147,7 @@ impl Refusal {
 
 /// Why the gateway ends a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum UnsubscribeReason {
     /// The user may no longer subscribe.
     Denied,
     /// The client must subscribe again, and learns from the answer whether it has lost anything.
@@ -156,7 +156,7 @@ pub(super) enum Ending {
     Expired,
 }
 
-impl Ending {
+impl UnsubscribeReason {
     pub(super) fn code_and_reason(self) -> (u32, &'static str) {
         match self {
             Self::Denied => (2000, "permission denied"),

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use super::{
     limits::{Account, Limits},
-    mailbox::{Letter, Mailbox},
+    mailbox::{MailboxItem, Mailbox},
     payload::Payload,
-    refusal::{Ending, Refusal},
+    refusal::{UnsubscribeReason, Refusal},
     rights::PERSONAL_PREFIX,
     store::Store,
     user::User,
@@ -32,14 +32,14 @@ use crate::{
 
 /// Which events a subscription gets. Each variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Hears {
+pub(super) enum WantedEvents {
     News,
     Typing,
     Joins,
 }
 
 /// The subscriptions to one channel. Their order lets an event skip all that do not hear it.
-type Listeners = BTreeMap<(Hears, u64), (Arc<Who>, Arc<Mailbox>)>;
+type Listeners = BTreeMap<(WantedEvents, u64), (Arc<Who>, Arc<Mailbox>)>;
 
 pub(super) struct Roster {
     pub limits: Limits,
@@ -51,7 +51,7 @@ pub(super) struct Roster {
 }
 
 /// One of a user's sockets, until it is dropped.
-pub(super) struct Seat {
+pub(super) struct RegisteredSocket {
     roster: Arc<Roster>,
     pub account: Arc<Account>,
     id: u64,
@@ -62,7 +62,7 @@ pub(super) struct Listener {
     roster: Arc<Roster>,
     account: Arc<Account>,
     pub channel: Arc<str>,
-    key: (Hears, u64),
+    key: (WantedEvents, u64),
 }
 
 impl Roster {
@@ -78,7 +78,7 @@ impl Roster {
     }
 
     /// Counts a socket of `user`, or refuses it.
-    pub(super) fn seat(self: &Arc<Self>, user: &str) -> Result<Seat, Refusal> {
+    pub(super) fn seat(self: &Arc<Self>, user: &str) -> Result<RegisteredSocket, Refusal> {
         let mut accounts = self.accounts.lock();
         let account = accounts
             .entry(user.to_owned())
@@ -90,7 +90,7 @@ impl Roster {
             self.figures.users.fetch_add(1, Relaxed);
         }
         self.figures.sockets.fetch_add(1, Relaxed);
-        Ok(Seat {
+        Ok(RegisteredSocket {
             roster: self.clone(),
             account: account.clone(),
             id: self.last_id.fetch_add(1, Relaxed),
@@ -102,7 +102,7 @@ impl Roster {
         self: &Arc<Self>,
         user: &User,
         channel: &str,
-        hears: Hears,
+        hears: WantedEvents,
     ) -> Result<Listener, Refusal> {
         let max = self.limits.subscriptions;
         let counted = user
@@ -135,7 +135,7 @@ impl Roster {
             .iter()
             .filter_map(|name| channels.get_key_value(name.as_str()))
         {
-            end(channel, listeners, Ending::Denied);
+            end(channel, listeners, UnsubscribeReason::Denied);
         }
     }
 
@@ -145,14 +145,14 @@ impl Roster {
             info: Some(client_info(who)),
         };
         match *event {
-            Event::Join { channel, who } => self.push(channel, Hears::Joins, None, Letter::Frame, || {
+            Event::Join { channel, who } => self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
                 Pushed::Join(visitor(who))
             }),
-            Event::Leave { channel, who } => self.push(channel, Hears::Joins, None, Letter::Frame, || {
+            Event::Leave { channel, who } => self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
                 Pushed::Leave(visitor(who))
             }),
             Event::Typing { channel, who, data } => {
-                self.push(channel, Hears::Typing, Some(who), Letter::Frame, || {
+                self.push(channel, WantedEvents::Typing, Some(who), MailboxItem::Frame, || {
                     Pushed::Pub(Publication {
                         data: embeddable(data),
                         info: Some(client_info(who)),
@@ -162,10 +162,10 @@ impl Roster {
                 });
             }
             Event::News { user, news } => {
-                let letter = |frame| Letter::About((*news.channel).into(), frame);
+                let letter = |frame| MailboxItem::About((*news.channel).into(), frame);
                 self.push(
                     &format!("{PERSONAL_PREFIX}{user}"),
-                    Hears::News,
+                    WantedEvents::News,
                     None,
                     letter,
                     || {
@@ -183,7 +183,7 @@ impl Roster {
                     .iter()
                     .filter(|(name, _)| name.starts_with(PERSONAL_PREFIX))
                 {
-                    end(channel, listeners, Ending::Resubscribe);
+                    end(channel, listeners, UnsubscribeReason::Resubscribe);
                 }
             }
             Event::Removal => {
@@ -200,9 +200,9 @@ impl Roster {
     fn push(
         &self,
         channel: &str,
-        hears: Hears,
+        hears: WantedEvents,
         except: Option<&Who>,
-        letter: impl Fn(Bytes) -> Letter,
+        letter: impl Fn(Bytes) -> MailboxItem,
         event: impl Fn() -> Pushed,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
@@ -220,9 +220,9 @@ impl Roster {
     }
 }
 
-fn end(channel: &Arc<str>, listeners: &Listeners, ending: Ending) {
+fn end(channel: &Arc<str>, listeners: &Listeners, ending: UnsubscribeReason) {
     for (_, mailbox) in listeners.values() {
-        mailbox.post(Letter::End(channel.clone(), ending));
+        mailbox.post(MailboxItem::End(channel.clone(), ending));
     }
 }
 
@@ -239,7 +239,7 @@ pub(super) fn client_info(who: &Who) -> ClientInfo {
     }
 }
 
-impl Seat {
+impl RegisteredSocket {
     /// Closes the socket when its user is removed, also if that has happened since `admission`.
     pub(super) fn watch(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
         self.roster
@@ -252,7 +252,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for RegisteredSocket {
     fn drop(&mut self) {
         self.roster.sockets.lock().remove(&self.id);
         self.roster.figures.sockets.fetch_sub(1, Relaxed);
@@ -263,7 +263,7 @@ impl Drop for Seat {
 }
 
 impl Listener {
-    pub(super) fn hears(&self) -> Hears {
+    pub(super) fn hears(&self) -> WantedEvents {
         self.key.0
     }
 

@@ -19,7 +19,7 @@ use super::{
     payload::{Payload, publication},
     port::Port,
     refusal::Refusal,
-    roster::{Seat, client_info},
+    roster::{RegisteredSocket, client_info},
     store::Start,
     user::User,
     wire::{
@@ -31,7 +31,7 @@ use super::{
 pub(super) struct Session {
     pub port: Arc<Port>,
     pub mailbox: Arc<Mailbox>,
-    login: OnceLock<(User, Seat)>,
+    login: OnceLock<(User, RegisteredSocket)>,
     /// Nothing is delivered while this lock is held. So an answer and the change that it reports take effect together.
     state: Mutex<State>,
 }
@@ -89,7 +89,7 @@ impl Session {
         }
     }
 
-    async fn serve(&self, user: &User, seat: &Seat, id: u32, request: Request) -> Result<(), Refusal> {
+    async fn serve(&self, user: &User, seat: &RegisteredSocket, id: u32, request: Request) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
             Request::Connect(_) => return Err(Refusal::OUT_OF_TURN),

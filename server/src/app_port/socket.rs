@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    limits::Pace,
+    limits::WaitingRateLimit,
     refusal::Refusal,
     session::Session,
     wire::{Codec, command::Request, reply::Reply},
@@ -140,7 +140,7 @@ impl UserSocket {
         let now = Instant::now();
         self.free_inputs = self.free_inputs.saturating_sub(1);
         let pause = match self.session.user() {
-            Some(user) => user.account.spend(Pace::Input, bytes, now),
+            Some(user) => user.account.spend(WaitingRateLimit::Input, bytes, now),
             None => (self.free_inputs == 0).then(|| now + STRANGER_PAUSE),
         };
         if pause.is_some() || command.is_some() {

@@ -28,7 +28,7 @@ use crate::{
     app_figures::Cause,
     cluster::Cluster,
     messages::Messages,
-    people::{Admission, NotAdmitted, People, Present, Who},
+    people::{Admission, NotAdmitted, People, PresenceGuard, Who},
 };
 
 /// Beyond this many topics in one period, the cluster is asked at each use.
@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Shows a subscriber as present, if that user may see the others, too.
-    pub(super) fn join(&self, user: &User, channel: &str) -> Option<Present> {
+    pub(super) fn join(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
         user.may(Right::Presence, channel)
             .then(|| self.people.join(channel, &user.who))
     }

@@ -49,9 +49,9 @@ impl Drop for Reservation {
 }
 
 /// Counts a wait for room until it is dropped.
-struct Awaiting<'a>(&'a AtomicUsize);
+struct WaitGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Awaiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, SeqCst);
     }
@@ -131,7 +131,7 @@ impl Budget {
             _ => Some(self.turn.lock().await),
         };
         self.awaited.fetch_add(1, SeqCst);
-        let _awaiting = Awaiting(&self.awaited);
+        let _awaiting = WaitGuard(&self.awaited);
         loop {
             let released = self.released.notified();
             let within = |reserved: usize| {

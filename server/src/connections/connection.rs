@@ -114,9 +114,9 @@ impl Connection {
     }
 
     /// Notes the start of a request.
-    pub(crate) fn serve(self: &Arc<Self>) -> Serving {
+    pub(crate) fn serve(self: &Arc<Self>) -> RequestGuard {
         self.state.lock().requests += 1;
-        Serving(self.clone())
+        RequestGuard(self.clone())
     }
 
     /// Takes a place among the waiting clients, or returns the refusal.
@@ -253,19 +253,19 @@ impl Meter for Connection {
 }
 
 /// A request is in progress until this value is dropped.
-pub(crate) struct Serving(Arc<Connection>);
+pub(crate) struct RequestGuard(Arc<Connection>);
 
-impl Serving {
+impl RequestGuard {
     /// Returns a part of the answer that counts towards the budget until it is sent.
     pub(crate) fn counted(&self, part: Bytes) -> Bytes {
-        Bytes::from_owner(Counted {
+        Bytes::from_owner(CountedBytes {
             _charge: self.0.charge(part.len()),
             part,
         })
     }
 }
 
-impl Drop for Serving {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.requests -= 1;
@@ -294,12 +294,12 @@ impl Drop for Charge {
     }
 }
 
-struct Counted {
+struct CountedBytes {
     part: Bytes,
     _charge: Charge,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.part
     }

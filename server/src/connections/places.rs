@@ -71,13 +71,13 @@ impl Pool {
     }
 }
 
-pub(super) struct Places {
+pub(super) struct WaitingPlaces {
     all: Pool,
     by_kind: [Pool; Waiting::ALL.len()],
     refused: AtomicU64,
 }
 
-impl Places {
+impl WaitingPlaces {
     pub(super) fn new(limit: usize) -> Self {
         Self {
             all: Pool::new(limit),

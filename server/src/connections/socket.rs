@@ -24,7 +24,7 @@ use super::{Connection, Connections};
 const UNSENT_BYTES: u32 = 32 << 10;
 
 /// The connection counts as open until its socket is dropped.
-pub(crate) struct Watched {
+pub(crate) struct CountedSocket {
     pub(crate) stream: TcpStream,
     pub(crate) connection: Arc<Connection>,
     id: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Watched {
     _slot: OwnedSemaphorePermit,
 }
 
-impl Watched {
+impl CountedSocket {
     pub(crate) fn new(
         stream: TcpStream,
         peer: SocketAddr,
@@ -69,7 +69,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for CountedSocket {
     fn drop(&mut self) {
         if self.is_blocked {
             // The reset frees the kernel's buffer at once. An error is ignored, because the socket is closed anyway.
@@ -82,7 +82,7 @@ impl Drop for Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for CountedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -92,7 +92,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for CountedSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }

@@ -32,7 +32,7 @@ use self::{
     credentials::Cookie,
     denied::{Denied, require},
     login::Login,
-    source::{Place, Source},
+    source::{RequestOrigin, Source},
 };
 use crate::{
     connections::Connection,
@@ -103,7 +103,7 @@ pub(super) async fn check(
     let cookie = Cookie::new(&access.reach, source.visible_port());
     let tokens = credentials::tokens(
         request.headers(),
-        Some(&cookie).filter(|_| place != Place::OtherOrigin),
+        Some(&cookie).filter(|_| place != RequestOrigin::OtherOrigin),
     );
     let has_token = !tokens.is_empty();
     let grant = tokens.iter().find_map(|token| {
@@ -147,7 +147,7 @@ pub(super) async fn check(
     match role.and_then(|role| require(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {
             request.extensions_mut().insert(role);
-            request.extensions_mut().insert(IsLocal(place == Place::Local));
+            request.extensions_mut().insert(IsLocal(place == RequestOrigin::Local));
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }
@@ -222,13 +222,13 @@ fn needed_role(routes: &[Route], request: &Request) -> UserRole {
 }
 
 /// Returns the role of a request's sender.
-fn role_of(place: &Place, grant: Option<&Grant>, has_token: bool) -> Result<UserRole, Denied> {
+fn role_of(place: &RequestOrigin, grant: Option<&Grant>, has_token: bool) -> Result<UserRole, Denied> {
     match (grant, place) {
         (Some(grant), _) => Ok(grant.role),
-        (None, Place::Local) => Ok(UserRole::Operate),
+        (None, RequestOrigin::Local) => Ok(UserRole::Operate),
         (None, _) if has_token => Err(Denied::InvalidToken),
-        (None, Place::ForeignHost(name)) => Err(Denied::ForeignHost(name.clone())),
-        (None, Place::Remote | Place::OtherOrigin) => Err(Denied::NoToken),
+        (None, RequestOrigin::ForeignHost(name)) => Err(Denied::ForeignHost(name.clone())),
+        (None, RequestOrigin::Remote | RequestOrigin::OtherOrigin) => Err(Denied::NoToken),
     }
 }
 

@@ -8,11 +8,11 @@ use std::{
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 
-use crate::connections::Serving;
+use crate::connections::RequestGuard;
 
 pub(super) struct AnswerBody {
     pub body: Body,
-    pub serving: Serving,
+    pub serving: RequestGuard,
 }
 
 impl HttpBody for AnswerBody {

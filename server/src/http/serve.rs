@@ -34,7 +34,7 @@ use super::{
     unread_body::discard_on_drop,
 };
 use crate::{
-    connections::{Connection, Connections, Watched},
+    connections::{Connection, Connections, CountedSocket},
     reach::Https,
     request::ApiError,
 };
@@ -99,7 +99,7 @@ pub(crate) async fn serve(
             None if let Ok(permit) = tls_refusals.clone().try_acquire_owned() => (permit, too_many.clone()),
             None => continue,
         };
-        let socket = Watched::new(stream, peer, &all, permit);
+        let socket = CountedSocket::new(stream, peer, &all, permit);
         let stranger = (!peer.ip().to_canonical().is_loopback()).then(|| strangers.add(peer.ip()));
         let (connection, authenticated) = (socket.connection.clone(), CancellationToken::new());
         let server = Server {
@@ -172,7 +172,7 @@ impl Server {
             .map_err(io::Error::other)
     }
 
-    async fn serve_tls(mut self, stream: Watched, tls: TlsAcceptor) -> io::Result<()> {
+    async fn serve_tls(mut self, stream: CountedSocket, tls: TlsAcceptor) -> io::Result<()> {
         let mut first = [0];
         timeout(HEAD_LIMITS.timeout, stream.stream.peek(&mut first)).await??;
         if first != [TLS_HANDSHAKE] {

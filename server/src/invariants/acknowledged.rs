@@ -18,14 +18,14 @@ use super::{Outcome, has_entry, violation};
 const OPEN_CLAIMS: usize = 64;
 
 #[derive(Default)]
-pub(super) struct Claims {
-    open: VecDeque<Claim>,
+pub(super) struct CommitClaims {
+    open: VecDeque<CommitClaim>,
     /// The highest claim. Every leader of a later term must have its entry.
-    highest: Option<Claim>,
+    highest: Option<CommitClaim>,
 }
 
 #[derive(Clone)]
-struct Claim {
+struct CommitClaim {
     leader: String,
     term: u64,
     index: u64,
@@ -48,9 +48,9 @@ enum Disk {
     Late,
 }
 
-impl Claims {
+impl CommitClaims {
     pub(super) fn check(&mut self, before: Option<&NodeStatus>, status: &NodeStatus) -> Outcome {
-        if let Some(Claim {
+        if let Some(CommitClaim {
             leader, term, index, ..
         }) = &self.highest
             && status.role == Role::Leader
@@ -66,7 +66,7 @@ impl Claims {
             );
             return Err(violation(facts, &[leader, &status.id], Some(*index)));
         }
-        if let Some(claim) = before.and_then(|before| Claim::of(before, status)) {
+        if let Some(claim) = before.and_then(|before| CommitClaim::of(before, status)) {
             if self
                 .highest
                 .as_ref()
@@ -91,7 +91,7 @@ impl Claims {
     }
 }
 
-impl Claim {
+impl CommitClaim {
     /// Returns a claim if the node has committed an entry of its own term since `before`, with the voters that it lists.
     fn of(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;

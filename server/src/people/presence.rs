@@ -105,7 +105,7 @@ impl Change {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Knowledge {
+enum Completeness {
     Complete,
     /// A frame is missing.
     Incomplete,
@@ -117,7 +117,7 @@ enum Knowledge {
 struct Peer {
     last_frame: u64,
     heard: Instant,
-    knowledge: Knowledge,
+    knowledge: Completeness,
     /// The number of listings that have begun.
     listings: u64,
     /// Each seat with the value of `listings` at its last `Join`.
@@ -187,9 +187,9 @@ impl Peer {
             }
             Change::Leave(number) => ended.extend(self.seats.remove_entry(&number)),
             Change::Typing(channel, who, data) => channels.typing(Seat::new(&channel, who), data),
-            Change::BeginListing => (self.knowledge, self.listings) = (Knowledge::Listing, self.listings + 1),
-            Change::EndListing if self.knowledge == Knowledge::Listing => {
-                self.knowledge = Knowledge::Complete;
+            Change::BeginListing => (self.knowledge, self.listings) = (Completeness::Listing, self.listings + 1),
+            Change::EndListing if self.knowledge == Completeness::Listing => {
+                self.knowledge = Completeness::Complete;
                 ended.extend(
                     self.seats
                         .extract_if(.., |_, (_, listings)| *listings < self.listings),
@@ -309,7 +309,7 @@ impl Presence {
         let incomplete = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.knowledge == Knowledge::Incomplete);
+            .filter(|(_, peer)| peer.knowledge == Completeness::Incomplete);
         let wants: serde_json::Value = incomplete.map(|(gateway, _)| *gateway).take(MAX_WANTED).collect();
         Some(format!(
             r#"{{"gateway":{},"number":{},"wants":{wants},"changes":[{changes}]}}"#,
@@ -327,7 +327,7 @@ impl Presence {
             Peer {
                 last_frame: 0,
                 heard: now,
-                knowledge: Knowledge::Complete,
+                knowledge: Completeness::Complete,
                 listings: 0,
                 seats: BTreeMap::new(),
                 bytes: 0,
@@ -336,7 +336,7 @@ impl Presence {
         match frame.number.saturating_sub(peer.last_frame) {
             0 => return,
             1 => {}
-            _ => (peer.knowledge, self.next_beat) = (Knowledge::Incomplete, None),
+            _ => (peer.knowledge, self.next_beat) = (Completeness::Incomplete, None),
         }
         (peer.last_frame, peer.heard) = (frame.number, now);
         for change in frame.changes {

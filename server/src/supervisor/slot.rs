@@ -52,7 +52,7 @@ impl StopRequest {
 
 /// The current process of a node.
 #[derive(Debug, Default)]
-pub(super) struct Current {
+pub(super) struct CurrentProcess {
     /// `None` if the node is not running, or if the gateway cannot signal its process.
     pub(super) process: Option<Process>,
     /// True if a gateway started the process, either this one or an earlier one.
@@ -83,7 +83,7 @@ pub(super) struct Slot {
     pub(super) lock: LockFile,
     /// Each action on the node holds this lock, so that only one action runs at a time.
     pub(super) action: tokio::sync::Mutex<()>,
-    pub(super) current: Mutex<Current>,
+    pub(super) current: Mutex<CurrentProcess>,
     pub(super) restarts: Mutex<Restarts>,
     pub(super) state: watch::Sender<ProcessState>,
 }

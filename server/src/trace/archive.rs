@@ -31,12 +31,12 @@ const WINDOW_US: i64 = 5_000_000;
 const WINDOW_EVENTS: usize = 330;
 /// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
 const THINNED_EVENTS: usize = 40_000;
-/// Maximum number of older events of [`Class::Change`], and of [`Class::Ballot`]. Beyond it, the oldest are dropped.
+/// Maximum number of older events of [`EventClass::Change`], and of [`EventClass::Ballot`]. Beyond it, the oldest are dropped.
 /// These events do not expire, so that the election of a leader can be replayed for as long as it leads.
 const RARE_EVENTS: usize = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
+enum EventClass {
     /// A role, a vote, a fault, or a node's first append or commit of a term.
     Change,
     /// An RPC message of an election. A minority repeats these for as long as it has no leader.
@@ -46,11 +46,11 @@ enum Class {
     Traffic,
 }
 
-struct Kept {
+struct ArchivedEvent {
     arrived_us: i64,
     /// A copy of the event's cluster time, so that a search need not follow the pointer.
     at_us: i64,
-    class: Class,
+    class: EventClass,
     event: Arc<TraceEvent>,
 }
 
@@ -68,15 +68,15 @@ struct Source {
 }
 
 impl Source {
-    fn classify(&mut self, event: &TraceEvent) -> Class {
+    fn classify(&mut self, event: &TraceEvent) -> EventClass {
         let is_first = |term: &mut u64| std::mem::replace(term, event.term) != event.term;
         match (event.kind, event.rpc.as_ref().map(|rpc| rpc.kind)) {
-            (EventKind::Role | EventKind::Vote | EventKind::Fault, _) => Class::Change,
-            (EventKind::Append, _) if is_first(&mut self.append_term) => Class::Change,
-            (EventKind::Commit, _) if is_first(&mut self.commit_term) => Class::Change,
-            (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer)) => Class::Ballot,
-            (_, Some(RpcKind::Heartbeat | RpcKind::ReadIndex)) => Class::Routine,
-            _ => Class::Traffic,
+            (EventKind::Role | EventKind::Vote | EventKind::Fault, _) => EventClass::Change,
+            (EventKind::Append, _) if is_first(&mut self.append_term) => EventClass::Change,
+            (EventKind::Commit, _) if is_first(&mut self.commit_term) => EventClass::Change,
+            (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer)) => EventClass::Ballot,
+            (_, Some(RpcKind::Heartbeat | RpcKind::ReadIndex)) => EventClass::Routine,
+            _ => EventClass::Traffic,
         }
     }
 }
@@ -102,10 +102,10 @@ pub(crate) struct Archive {
     /// The cluster that each node last belonged to.
     clusters: BTreeMap<String, ClusterId>,
     sources: BTreeMap<String, Source>,
-    recent: VecDeque<Kept>,
-    thinned: VecDeque<Kept>,
-    changes: VecDeque<Kept>,
-    ballots: VecDeque<Kept>,
+    recent: VecDeque<ArchivedEvent>,
+    thinned: VecDeque<ArchivedEvent>,
+    changes: VecDeque<ArchivedEvent>,
+    ballots: VecDeque<ArchivedEvent>,
     thinned_before_us: Option<i64>,
 }
 
@@ -124,7 +124,7 @@ impl Archive {
             self.roster.note_event(event);
             source.newest = (event.epoch, event.seq);
             source.ahead_us = event.corrected_us.saturating_sub(now_us);
-            self.recent.push_back(Kept {
+            self.recent.push_back(ArchivedEvent {
                 arrived_us: now_us,
                 at_us: event.corrected_us,
                 class: source.classify(event),
@@ -132,7 +132,7 @@ impl Archive {
             });
         }
         let expired =
-            |queue: &VecDeque<Kept>| queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US);
+            |queue: &VecDeque<ArchivedEvent>| queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US);
         for _ in 0..expired(&self.recent).max(self.recent.len().saturating_sub(RECENT_EVENTS)) {
             self.thin_oldest();
         }
@@ -160,17 +160,17 @@ impl Archive {
     }
 
     pub(crate) fn for_messages(&self) -> Excerpt {
-        self.excerpt(Class::Traffic)
+        self.excerpt(EventClass::Traffic)
     }
 
     pub(crate) fn for_elections(&self) -> Excerpt {
-        self.excerpt(Class::Ballot)
+        self.excerpt(EventClass::Ballot)
     }
 
-    fn excerpt(&self, class: Class) -> Excerpt {
+    fn excerpt(&self, class: EventClass) -> Excerpt {
         let wanted = self
             .all()
-            .filter(|kept| kept.class == class || kept.class == Class::Change);
+            .filter(|kept| kept.class == class || kept.class == EventClass::Change);
         Excerpt {
             events: wanted.map(|kept| Arc::clone(&kept.event)).collect(),
             roster: self.roster.clone(),
@@ -182,10 +182,10 @@ impl Archive {
             return;
         };
         let (queue, bound) = match kept.class {
-            Class::Change => (&mut self.changes, RARE_EVENTS),
-            Class::Ballot => (&mut self.ballots, RARE_EVENTS),
-            Class::Traffic if self.fits_window(&kept) => (&mut self.thinned, THINNED_EVENTS),
-            Class::Traffic | Class::Routine => {
+            EventClass::Change => (&mut self.changes, RARE_EVENTS),
+            EventClass::Ballot => (&mut self.ballots, RARE_EVENTS),
+            EventClass::Traffic if self.fits_window(&kept) => (&mut self.thinned, THINNED_EVENTS),
+            EventClass::Traffic | EventClass::Routine => {
                 self.thinned_before_us = Some(kept.at_us);
                 return;
             }
@@ -197,7 +197,7 @@ impl Archive {
     }
 
     /// Counts an event towards its node's share of its window. Returns `false` if the share is used up.
-    fn fits_window(&mut self, kept: &Kept) -> bool {
+    fn fits_window(&mut self, kept: &ArchivedEvent) -> bool {
         let share = WINDOW_EVENTS / self.sources.len();
         let window = kept.at_us.div_euclid(WINDOW_US);
         self.sources.get_mut(&kept.event.node).is_some_and(|source| {
@@ -211,7 +211,7 @@ impl Archive {
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = &Kept> {
+    fn all(&self) -> impl Iterator<Item = &ArchivedEvent> {
         [&self.changes, &self.ballots, &self.thinned, &self.recent]
             .into_iter()
             .flatten()
@@ -246,7 +246,7 @@ impl Archive {
                 .map(|kept| kept.at_us)
                 .filter(|at_us| plausible.contains(at_us))
         };
-        let mut found: Vec<&Kept> = current().filter(|kept| period.contains(&kept.at_us)).collect();
+        let mut found: Vec<&ArchivedEvent> = current().filter(|kept| period.contains(&kept.at_us)).collect();
         found.sort_by_key(|kept| kept.at_us);
         let chosen = choose(&found.iter().map(|kept| &*kept.event).collect::<Vec<_>>());
         TracePage {

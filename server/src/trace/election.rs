@@ -17,7 +17,7 @@ use wiber_api::{
 };
 use wiber_protocol::event::{EventKind, RpcKind};
 
-use self::facts::{Cause, Facts, ballot};
+use self::facts::{Cause, ElectionFacts, ballot};
 use super::Excerpt;
 
 /// Maximum number of elections in the list. Those closest to the shown one are listed.
@@ -50,7 +50,7 @@ impl Excerpt {
         let shown = term.and_then(|term| known.get_key_value(&term)).map(result);
         let later = term.map_or(0, |term| known.range(term..).count());
         ElectionTrace {
-            story: shown.and_then(|shown| story(&Facts::find(&events, &self.roster, shown.term), shown)),
+            story: shown.and_then(|shown| story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)),
             elections: known
                 .iter()
                 .rev()
@@ -62,7 +62,7 @@ impl Excerpt {
     }
 }
 
-fn story(facts: &Facts<'_>, result: ElectionResult) -> Option<ElectionStory> {
+fn story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionStory> {
     let mut voting = voting::steps(facts);
     voting.sort_by_key(|draft| draft.step.at_us);
     let (asked_us, voted_us) = (voting.first()?.step.at_us, voting.last()?.step.at_us);
@@ -93,7 +93,7 @@ fn story(facts: &Facts<'_>, result: ElectionResult) -> Option<ElectionStory> {
 }
 
 /// Returns a voter before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
-fn at_start(facts: &Facts<'_>, id: &str, over_us: i64) -> ElectionNode {
+fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
     let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
     let rpcs = || {
         facts
@@ -128,7 +128,7 @@ fn at_start(facts: &Facts<'_>, id: &str, over_us: i64) -> ElectionNode {
     }
 }
 
-fn headline(facts: &Facts<'_>, nodes: &[ElectionNode]) -> String {
+fn headline(facts: &ElectionFacts<'_>, nodes: &[ElectionNode]) -> String {
     let term = facts.term;
     let Some(winner) = facts.winner else {
         let candidates: Vec<&str> = facts.candidacies.iter().map(|vote| vote.node.as_str()).collect();

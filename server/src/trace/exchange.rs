@@ -75,9 +75,9 @@ impl<'a> Exchange<'a> {
 }
 
 /// The corrections of the nodes' times, in microseconds. Nodes that need none are left out.
-pub(super) struct Shifts<'a>(pub(super) BTreeMap<&'a str, i64>);
+pub(super) struct TimeCorrections<'a>(pub(super) BTreeMap<&'a str, i64>);
 
-impl<'a> Shifts<'a> {
+impl<'a> TimeCorrections<'a> {
     /// Aligns every node that has exchanged messages with the node `reference`.
     pub(super) fn to(reference: &str, exchanges: &[Exchange<'a>]) -> Self {
         // The shortest apparent times of a hop from the reference, and to it.

@@ -10,10 +10,10 @@ use wiber_api::message::{MessageLane, MessagePlace, MessageSpan, MessageStep as 
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use self::{
-    facts::{Facts, has_record, is_acknowledgement},
+    facts::{MessageFacts, has_record, is_acknowledgement},
     spans::Spans,
 };
-use super::{Excerpt, exchange::Shifts, roster::Roster};
+use super::{Excerpt, exchange::TimeCorrections, roster::Roster};
 
 /// Maximum number of acknowledged messages that one search examines.
 const MAX_CANDIDATES: usize = 300;
@@ -104,14 +104,14 @@ fn complete(
 }
 
 fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay {
-    let facts = Facts::find(events, roster, subject);
+    let facts = MessageFacts::find(events, roster, subject);
     let rpcs: Vec<_> = facts
         .replicas
         .iter()
         .filter_map(|replica| replica.rpc)
         .chain(facts.forward)
         .collect();
-    let shifts = Shifts::to(facts.leader.unwrap_or(&subject.node), &rpcs);
+    let shifts = TimeCorrections::to(facts.leader.unwrap_or(&subject.node), &rpcs);
     let spans = Spans {
         subject,
         facts: &facts,
@@ -142,7 +142,7 @@ fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay
 }
 
 /// Returns the steps that must have happened, and were not recorded. A message needs no reader, and only a majority.
-fn missing(facts: &Facts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
+fn missing(facts: &MessageFacts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
     let lacks_answers =
         facts.commit.is_some() && facts.inherited_commit().is_none() && facts.decisive().is_none();
     let is_missing = |spans: &&[MessageSpan]| {

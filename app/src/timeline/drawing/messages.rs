@@ -6,7 +6,7 @@ use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     super::{
-        figure::{DrawnArrow, Hops, Stub, StubEnd},
+        figure::{DrawnArrow, Hops, HalfArrow, HalfArrowEnd},
         labels::Line,
         marks::{Mark, Point, arrow_path},
         tell::{arrow_word, kind_name, leg_name},
@@ -62,7 +62,7 @@ impl Drawing<'_> {
         })
     }
 
-    pub(super) fn stubs(&self) -> Vec<Stub> {
+    pub(super) fn stubs(&self) -> Vec<HalfArrow> {
         self.trace
             .unpaired
             .iter()
@@ -70,7 +70,7 @@ impl Drawing<'_> {
             .collect()
     }
 
-    fn stub(&self, place: usize) -> Option<Stub> {
+    fn stub(&self, place: usize) -> Option<HalfArrow> {
         let event = self.trace.events[place];
         let (x, y) = self.point(place)?;
         let peer = self.lane_of(event.peer.as_deref()?)?;
@@ -80,9 +80,9 @@ impl Drawing<'_> {
                 from: (x - 8.0, y + towards),
                 to: (x, y),
             });
-            return Some(Stub {
+            return Some(HalfArrow {
                 path,
-                end: StubEnd::Unsent,
+                end: HalfArrowEnd::Unsent,
             });
         }
         let (end_x, end_y) = (x + 8.0, y + towards);
@@ -91,9 +91,9 @@ impl Drawing<'_> {
         if lost {
             path.push_str(&Mark::Fault.path(end_x, end_y));
         }
-        Some(Stub {
+        Some(HalfArrow {
             path,
-            end: if lost { StubEnd::Lost } else { StubEnd::InFlight },
+            end: if lost { HalfArrowEnd::Lost } else { HalfArrowEnd::InFlight },
         })
     }
 

@@ -14,7 +14,7 @@ use wiber_protocol::{
 
 /// What this node knows about a member's `cluster.yaml`.
 #[derive(Clone, Debug)]
-pub(crate) enum Voice {
+pub(crate) enum MemberConfig {
     Says(Arc<FileSummary>),
     /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's. That file
     /// still counts, so that the retention does not shrink while the member restarts.
@@ -24,7 +24,7 @@ pub(crate) enum Voice {
     Silent,
 }
 
-impl Voice {
+impl MemberConfig {
     pub(crate) fn file(&self) -> Option<&FileSummary> {
         match self {
             Self::Says(file) | Self::KeptMore(file) => Some(file),
@@ -45,9 +45,9 @@ pub(crate) struct Agreed {
 }
 
 /// The input for deciding the cluster's settings: what is known about each voter's `cluster.yaml`.
-pub(crate) struct Poll<'a> {
+pub(crate) struct VoterConfigs<'a> {
     /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
-    pub sets: Vec<Vec<Voice>>,
+    pub sets: Vec<Vec<MemberConfig>>,
     /// This node's file. Voters that are too old to report their files are assumed to have the same limits.
     pub own: &'a FileSummary,
     /// Shortening the retention needs answers from a majority. If this flag is set, a voter counts as having answered
@@ -68,13 +68,13 @@ pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
     }
 }
 
-impl Poll<'_> {
+impl VoterConfigs<'_> {
     /// Returns the new settings. The arguments are the settings in force until now.
     pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits, max_ended_jobs: u64) -> Agreed {
         let has_answers = self.is_majority(|voice| match voice {
-            Voice::Says(_) => true,
-            Voice::Older => self.counts_older,
-            Voice::KeptMore(_) | Voice::Silent => false,
+            MemberConfig::Says(_) => true,
+            MemberConfig::Older => self.counts_older,
+            MemberConfig::KeptMore(_) | MemberConfig::Silent => false,
         });
         let of_files = self
             .files()
@@ -102,7 +102,7 @@ impl Poll<'_> {
     }
 
     fn files(&self) -> impl Iterator<Item = &FileSummary> {
-        self.sets.iter().flatten().filter_map(Voice::file)
+        self.sets.iter().flatten().filter_map(MemberConfig::file)
     }
 
     /// Returns the value that a majority of the members have in their `cluster.yaml` for the limit that `of` selects.
@@ -110,23 +110,23 @@ impl Poll<'_> {
     fn limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
             self.is_majority(|voice| match voice {
-                Voice::Says(file) => of(file) == *value,
-                Voice::Older => of(self.own) == *value,
-                Voice::KeptMore(_) | Voice::Silent => false,
+                MemberConfig::Says(file) => of(file) == *value,
+                MemberConfig::Older => of(self.own) == *value,
+                MemberConfig::KeptMore(_) | MemberConfig::Silent => false,
             })
         };
         self.files().map(&of).find(has_majority).unwrap_or(before)
     }
 
-    fn is_majority(&self, counts: impl Fn(&Voice) -> bool) -> bool {
-        let of_set = |set: &Vec<Voice>| set.iter().filter(|voice| counts(voice)).count() * 2 > set.len();
+    fn is_majority(&self, counts: impl Fn(&MemberConfig) -> bool) -> bool {
+        let of_set = |set: &Vec<MemberConfig>| set.iter().filter(|voice| counts(voice)).count() * 2 > set.len();
         !self.sets.is_empty() && self.sets.iter().all(of_set)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Voice::*, *};
+    use super::{MemberConfig::*, *};
 
     /// A file in which the age and the limit of topics are both `value`.
     fn file(value: u64) -> Arc<FileSummary> {
@@ -135,13 +135,13 @@ mod tests {
         file.into()
     }
 
-    fn says(value: u64) -> Voice {
+    fn says(value: u64) -> MemberConfig {
         Says(file(value))
     }
 
     /// Returns the age and the limit that follow 30, on the first voter.
-    fn decide(sets: &[&[Voice]], counts_older: bool) -> (Option<u64>, u64) {
-        let poll = Poll {
+    fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
+        let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),
             own: sets[0][0].file().unwrap(),
             counts_older,

@@ -19,13 +19,13 @@ const PAGE_BYTES: usize = 128 << 10;
 
 #[derive(Default)]
 pub(crate) struct ConversationNews {
-    kept: Mutex<Kept>,
+    kept: Mutex<RecentNews>,
     /// Changes with each news item and each removal of a user.
     pub changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct RecentNews {
     news: VecDeque<(u64, News)>,
     bytes: usize,
     /// All news behind this log index is kept. `None` before the first entry.
@@ -71,7 +71,7 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
     }
 }
 
-impl Kept {
+impl RecentNews {
     /// Adds a news item. It replaces its predecessor in the same entry if only their offsets differ.
     fn push(&mut self, log_index: u64, news: News) {
         if let Some((at, last)) = self.news.back_mut()
@@ -112,9 +112,9 @@ impl ConversationNews {
 
     /// Forgets all news, because a snapshot has replaced the entries up to `log_index`.
     pub(crate) fn reset(&self, log_index: u64) {
-        *self.kept.lock() = Kept {
+        *self.kept.lock() = RecentNews {
             floor: Some(log_index),
-            ..Kept::default()
+            ..RecentNews::default()
         };
         self.changed.send_replace(());
     }

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use tokio::{sync::mpsc, time::Instant};
 use wiber_state::Delivery;
 
-use self::recent::Recent;
+use self::recent::RecentResults;
 use crate::platform::runtime;
 
 /// Maximum number of results that wait for one task. Further results are dropped, and their messages are delivered
@@ -29,7 +29,7 @@ pub(crate) struct Deliveries {
     pub news: super::news::NewsQueue,
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
     /// The recent results of requests that other nodes made.
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentResults>,
     /// The latest reading of the replicated clock: `(time in milliseconds, local instant at which this node applied
     /// it)`.
     clock: Mutex<Option<(u64, Instant)>>,

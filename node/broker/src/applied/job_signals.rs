@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 use wiber_state::{JobNews, Signal};
 
 #[derive(Default)]
-pub(crate) struct JobSignals(Mutex<Sleepers>);
+pub(crate) struct JobSignals(Mutex<RegisteredWaits>);
 
 #[derive(Default)]
-struct Sleepers {
+struct RegisteredWaits {
     /// The registered waits, as `(signal, listener number, tag)`.
     sleeping: BTreeSet<(Signal, u64, u64)>,
     /// For each listener number: the tags of the woken waits, and the handle that wakes the listener's task.
@@ -56,7 +56,7 @@ impl JobSignals {
         if news.concerns_all {
             return self.wake_all();
         }
-        let Sleepers {
+        let RegisteredWaits {
             sleeping, listeners, ..
         } = &mut *self.0.lock();
         for &signal in &news.signals {
@@ -69,7 +69,7 @@ impl JobSignals {
     }
 
     pub(crate) fn wake_all(&self) {
-        let Sleepers {
+        let RegisteredWaits {
             sleeping, listeners, ..
         } = &mut *self.0.lock();
         for (_, number, tag) in std::mem::take(sleeping) {

@@ -1,11 +1,11 @@
-//! Passes the [`News`] of applied entries to the NATS port.
+//! Passes the [`StreamEvent`] of applied entries to the NATS port.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use wiber_protocol::ids::LogId;
-use wiber_state::News;
+use wiber_state::StreamEvent;
 
 /// Maximum size of the queue. Further news is dropped, like any core NATS message that is not read in time.
 const MAX_BYTES: usize = 32 << 20;
@@ -19,13 +19,13 @@ pub(crate) struct NewsQueue {
 
 struct Entry {
     log_id: LogId,
-    news: Vec<News>,
+    news: Vec<StreamEvent>,
     bytes: usize,
 }
 
 impl NewsQueue {
     /// Queues the news of an entry. `entry_bytes` counts towards the limit, because the news keeps the whole entry in memory.
-    pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<News>) {
+    pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<StreamEvent>) {
         let (entries, total) = &mut *self.entries.lock();
         if !news.is_empty() && *total < MAX_BYTES {
             let bytes = entry_bytes + size_of_val(&*news);
@@ -36,7 +36,7 @@ impl NewsQueue {
     }
 
     /// Waits for the news of the next entry, and returns it with the entry's id.
-    pub(crate) async fn next(&self) -> (LogId, Vec<News>) {
+    pub(crate) async fn next(&self) -> (LogId, Vec<StreamEvent>) {
         loop {
             {
                 let (entries, total) = &mut *self.entries.lock();

@@ -125,9 +125,9 @@ impl Outlines {
     }
 }
 
-pub(crate) struct Cache<K, V>(Mutex<Kept<K, V>>);
+pub(crate) struct Cache<K, V>(Mutex<CachedValues<K, V>>);
 
-struct Kept<K, V> {
+struct CachedValues<K, V> {
     values: BTreeMap<K, Arc<V>>,
     sizes: VecDeque<(K, usize, Instant)>,
     bytes: usize,
@@ -135,7 +135,7 @@ struct Kept<K, V> {
 
 impl<K, V> Default for Cache<K, V> {
     fn default() -> Self {
-        Self(Mutex::new(Kept {
+        Self(Mutex::new(CachedValues {
             values: BTreeMap::new(),
             sizes: VecDeque::new(),
             bytes: 0,

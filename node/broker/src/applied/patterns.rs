@@ -21,17 +21,17 @@ pub(crate) enum Scope {
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. For keys, a reader's `Bell` holds the matching record's offset instead of a log index. Keep
+    /// The keys of a topic. For keys, a reader's `ReaderWaker` holds the matching record's offset instead of a log index. Keep
     /// this variant last: the last item of `Patterns::roots` then tells whether any reader follows keys.
     Keys(Arc<str>),
 }
 
 /// Wakes one reader. Holds the lowest log index that has matched since the reader last asked, or `u64::MAX` for none.
-type Bell = watch::Sender<u64>;
+type ReaderWaker = watch::Sender<u64>;
 
 #[derive(Default)]
 pub(crate) struct Branch {
-    bells: BTreeMap<u64, Bell>,
+    bells: BTreeMap<u64, ReaderWaker>,
     children: BTreeMap<Box<str>, Branch>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct PatternWatch {
     all: Arc<Mutex<Patterns>>,
     id: u64,
     patterns: Vec<(Scope, String)>,
-    bell: Bell,
+    bell: ReaderWaker,
     pub changed: watch::Receiver<u64>,
 }
 

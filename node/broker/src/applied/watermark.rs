@@ -30,14 +30,14 @@ pub(crate) struct Watermarks {
     applied: watch::Sender<u64>,
     /// The sender for [`Self::background_work`]. Its value is the last seen `[streams_revision, consumers_revision]`.
     background_work: watch::Sender<Option<[u64; 2]>>,
-    topics: Mutex<Watched>,
+    topics: Mutex<WatchedTopics>,
     patterns: Arc<Mutex<Patterns>>,
     pub jobs: Arc<JobSignals>,
     pub conversations: ConversationNews,
 }
 
 #[derive(Default)]
-struct Watched {
+struct WatchedTopics {
     /// The channel of each watched topic. The map is sorted, so that every run of a simulation notifies the tasks in
     /// the same order.
     by_topic: BTreeMap<String, watch::Sender<u64>>,

@@ -22,7 +22,7 @@ pub use wiber_state::Grant;
 use wiber_state::{Consumer, Key};
 
 pub use self::{
-    port::{Demand, Ending, FirstPull, NatsPort, Offer, Receivers, Wants},
+    port::{ReceiverDemand, PullEndReason, FirstPull, NatsPort, OfferedMessage, Receivers, PullDemand},
     served::NatsConsumer,
 };
 use super::{Broker, life::spawn_until};

@@ -8,7 +8,7 @@ use wiber_protocol::ids::ClusterId;
 use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
 
 use super::Broker;
-use crate::{cluster::repair::at_start::AtStart, index, platform::runtime, raft::term_of_vote};
+use crate::{cluster::repair::at_start::StartupRepair, index, platform::runtime, raft::term_of_vote};
 
 impl Broker {
     pub(super) async fn open_log(
@@ -29,7 +29,7 @@ impl Broker {
             .configured
             .iter()
             .filter(|node| node.name != self.local.member.name);
-        let at_start = AtStart {
+        let at_start = StartupRepair {
             log: self.server.handlers.closed_log.clone(),
             options: &options,
             links: &self.links,
@@ -51,7 +51,7 @@ impl Broker {
 
     async fn open_repaired(
         &self,
-        at_start: &AtStart<'_>,
+        at_start: &StartupRepair<'_>,
         observer: &Arc<dyn Observer>,
         cluster_id: ClusterId,
     ) -> anyhow::Result<(Log, Recovered)> {

@@ -29,7 +29,7 @@ use crate::{
     clock::{ClusterClock, Lamport},
     cluster::{
         membership::{
-            joining::{Busy, Joining},
+            joining::{CurrentJoin, Joining},
             operator::{CurrentRequest, Operator},
         },
         peer::{handlers::Handlers, server::Server},
@@ -40,7 +40,7 @@ use crate::{
     replica::ReplicaCell,
     report::status::StatusBoard,
     rpc::{
-        addresses::Addresses, inbound::Inbound, link::Local, links::Links, names::Names,
+        addresses::Addresses, inbound::Inbound, link::LocalNode, links::Links, names::Names,
         peer_formats::PeerFormats, shared_identity::SharedIdentity,
     },
     timings::Timings,
@@ -153,7 +153,7 @@ impl Broker {
             audit: Arc::default(),
             troubles: parking_lot::Mutex::default(),
             routes: Arc::default(),
-            pull_turns: crate::delivery::pulls::Turns::default(),
+            pull_turns: crate::delivery::pulls::WatchPermits::default(),
             configured,
             form_without: start.form_without,
             join_only: start.join_only,
@@ -174,7 +174,7 @@ impl Broker {
     }
 }
 
-fn local(start: &Start) -> Arc<Local> {
+fn local(start: &Start) -> Arc<LocalNode> {
     let clock = &start.clock;
     let identity = SharedIdentity::new(
         start.identity.clone(),
@@ -188,7 +188,7 @@ fn local(start: &Start) -> Arc<Local> {
         start.lamport.clone(),
         start.run_seed,
     );
-    Arc::new(Local {
+    Arc::new(LocalNode {
         member: start.own.clone(),
         run: start.run_seed,
         rejected: watch::Sender::new(None),
@@ -206,7 +206,7 @@ fn local(start: &Start) -> Arc<Local> {
 }
 
 /// Builds the initial map from Raft ids to node names, with this node and the cluster's founders.
-fn known_names(local: &Local) -> Arc<Names> {
+fn known_names(local: &LocalNode) -> Arc<Names> {
     let names = Arc::new(Names::default());
     names.learn(local.identity.raft_id(), &local.member.name);
     if let Some(formed) = local.identity.formed() {
@@ -216,7 +216,7 @@ fn known_names(local: &Local) -> Arc<Names> {
 }
 
 /// Returns what `/status` shows until the first round of probes has ended.
-fn first_formation(local: &Local) -> Formation {
+fn first_formation(local: &LocalNode) -> Formation {
     match local.identity.formed() {
         Some(_) => Formation::Formed,
         None => Formation::Waiting { missing: Vec::new() },
@@ -225,7 +225,7 @@ fn first_formation(local: &Local) -> Formation {
 
 fn server(
     configured: &[Member],
-    local: &Arc<Local>,
+    local: &Arc<LocalNode>,
     links: &Arc<Links>,
     operator: &Operator,
     closed_log: ClosedLog,
@@ -235,7 +235,7 @@ fn server(
         identity: local.identity.clone(),
         replica: replica.clone(),
         names: names.clone(),
-        busy: Busy::default(),
+        busy: CurrentJoin::default(),
         requested: operator.requested.clone(),
     });
     Arc::new(Server {

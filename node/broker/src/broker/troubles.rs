@@ -15,7 +15,7 @@ use wiber_state::{Key, Kind, State, Topic};
 use super::Broker;
 use crate::{
     observe::{
-        progress::Facts,
+        progress::GroupSample,
         troubles::{Losses, Sample, Watch},
     },
     platform::{pauses::share_thread, runtime},
@@ -53,9 +53,9 @@ fn earlier_losses(replica: &Replica) -> Losses {
 /// started.
 fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
     let (mut facts, mut pending) = (
-        Facts {
+        GroupSample {
             oldest: line.next_offset,
-            ..Facts::default()
+            ..GroupSample::default()
         },
         line.outstanding,
     );
@@ -120,7 +120,7 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
 
 /// Subtracts the jobs of paused lanes from the waiting count. Also notes which limit holds back the lane with the most
 /// waiting jobs.
-fn note_limits(facts: &mut Facts, lanes: &[ListedLane]) {
+fn note_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
     facts.in_paused_lanes = facts
         .counts

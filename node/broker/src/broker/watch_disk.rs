@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Broker;
 use crate::upkeep::disk_space::{
-    Measured,
+    DiskMeasurement,
     forecast::{History, PERIOD},
     warning::{judge, sentence},
 };
@@ -24,7 +24,7 @@ impl Broker {
                 Ok(size) => judge(self.replica.get().as_deref(), size, &mut history).await,
                 Err(error) => {
                     tracing::debug!(target: "storage", "cannot measure the free space: {error}");
-                    Measured::default()
+                    DiskMeasurement::default()
                 }
             };
             let is_full = self

@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::observe::counters::{Counters, count};
 
-pub use self::account::{Account, Charge, Room};
+pub use self::account::{Account, MemoryCharge, PageReservation};
 
 /// Maximum total size of the output that waits for clients, in bytes.
 pub const MAX_BYTES: usize = 256 << 20;

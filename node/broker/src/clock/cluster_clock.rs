@@ -14,7 +14,7 @@ use wiber_state::mutant::{self, Mutant};
 use wiber_time::{
     ClockSync, US,
     clock_model::Reading,
-    clock_sync::{Own, SYNCHRONISED_NS},
+    clock_sync::{ClockIdentity, SYNCHRONISED_NS},
 };
 
 use crate::clock::{Clock, FalseClock};
@@ -56,7 +56,7 @@ pub enum FaultError {
 
 impl ClusterClock {
     /// Creates the clock of a node that has not measured any other clock yet.
-    pub fn new(clock: Arc<dyn Clock>, own: Own) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, own: ClockIdentity) -> Self {
         Self {
             clock,
             false_clock: None,
@@ -69,7 +69,7 @@ impl ClusterClock {
 
     /// Creates the clock of a node that measures no other clocks. Its cluster time is never synchronised.
     pub fn alone(clock: Arc<dyn Clock>) -> Arc<Self> {
-        let own = Own {
+        let own = ClockIdentity {
             name: String::new(),
             machine: 0,
             run: 0,
@@ -197,8 +197,8 @@ mod tests {
     use super::*;
     use crate::clock::ManualClock;
 
-    fn own() -> Own {
-        Own {
+    fn own() -> ClockIdentity {
+        ClockIdentity {
             name: "n1".to_owned(),
             machine: 1,
             run: 1,

@@ -18,10 +18,10 @@ const LONGEST_US: u64 = 70_000;
 
 /// A clock that stands still while this process gets no processor time.
 #[derive(Debug, Default)]
-pub(crate) struct RunningTime(Mutex<Beat>);
+pub(crate) struct RunningTime(Mutex<LastBeat>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Beat {
+struct LastBeat {
     /// The time of the last beat, by the monotonic clock.
     at_us: u64,
     /// The running time at the last beat.
@@ -30,14 +30,14 @@ struct Beat {
 
 /// A moment from which time is measured, in microseconds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct StartTime {
     /// The reading of the monotonic clock at this moment.
     pub at_us: u64,
     /// The reading of [`RunningTime`] at this moment.
     ran_us: u64,
 }
 
-/// The time since a [`Mark`].
+/// The time since a [`StartTime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Elapsed {
     /// The part of the elapsed time during which this process was running and could receive messages.
@@ -46,7 +46,7 @@ pub(crate) struct Elapsed {
     pub starved: Duration,
 }
 
-impl Beat {
+impl LastBeat {
     fn ran_us(self, now_us: u64) -> u64 {
         self.ran_us + now_us.saturating_sub(self.at_us).min(LONGEST_US)
     }
@@ -55,7 +55,7 @@ impl Beat {
 impl RunningTime {
     /// Creates a clock that shows 0 at `now_us`, a time of the monotonic clock.
     pub(crate) fn new(now_us: u64) -> Self {
-        Self(Mutex::new(Beat {
+        Self(Mutex::new(LastBeat {
             at_us: now_us,
             ran_us: 0,
         }))
@@ -64,7 +64,7 @@ impl RunningTime {
     /// Notes that the process runs at `now_us`, a time of the monotonic clock.
     pub(crate) fn beat(&self, now_us: u64) {
         let mut beat = self.0.lock();
-        *beat = Beat {
+        *beat = LastBeat {
             at_us: now_us,
             ran_us: beat.ran_us(now_us),
         };
@@ -76,14 +76,14 @@ impl RunningTime {
     }
 
     /// Marks the moment `now_us` for [`Self::since`].
-    pub(crate) fn mark(&self, now_us: u64) -> Mark {
-        Mark {
+    pub(crate) fn mark(&self, now_us: u64) -> StartTime {
+        StartTime {
             at_us: now_us,
             ran_us: self.at(now_us),
         }
     }
 
-    pub(crate) fn since(&self, mark: Mark, now_us: u64) -> Elapsed {
+    pub(crate) fn since(&self, mark: StartTime, now_us: u64) -> Elapsed {
         let ran_us = self.at(now_us).saturating_sub(mark.ran_us);
         let all_us = now_us.saturating_sub(mark.at_us);
         Elapsed {

@@ -22,13 +22,13 @@ use tokio::time::timeout;
 use wiber_protocol::ids::RaftId;
 use wiber_state::mutant::{self, Mutant};
 
-use self::judge::{Judge, Look, PROBE_AFTER};
+use self::judge::{HangDetector, DiskSample, PROBE_AFTER};
 use crate::{
     cluster::leadership::hand_over,
     platform::disk_calls::DiskCalls,
     replica::Replica,
     rpc::{
-        link::{DISK_HANGS, Local},
+        link::{DISK_HANGS, LocalNode},
         names::Names,
     },
 };
@@ -50,13 +50,13 @@ impl Replica {
 /// Watches the disk. Never returns.
 pub(crate) async fn watch(
     replica: Arc<Replica>,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     flushed_us: Arc<AtomicU64>,
     calls: DiskCalls,
 ) {
     let (log, mut judge) = (
         replica.log.log(),
-        Judge::new(replica.timings.disk_hang, replica.ran()),
+        HangDetector::new(replica.timings.disk_hang, replica.ran()),
     );
     let mut probe = std::pin::pin!(Fuse::terminated());
     loop {
@@ -70,7 +70,7 @@ pub(crate) async fn watch(
             () = replica.await_period(PERIOD) => {}
         }
         let lacks_descriptors = wiber_storage::lacks_descriptors();
-        let look = Look {
+        let look = DiskSample {
             last_flush: flushed_us.load(Relaxed),
             has_unflushed: log.unflushed_bytes() > 0,
             is_full: !log.has_disk_space() || lacks_descriptors,

@@ -39,10 +39,10 @@ use crate::{index, raft::term_of_vote};
 const READ_BYTES: usize = 4 << 20;
 
 /// The running members of the old cluster.
-type Answering = BTreeMap<RaftId, NodeStatus>;
+type RunningMembers = BTreeMap<RaftId, NodeStatus>;
 
 /// What a stopped node's data folder contains.
-struct Found {
+struct FolderContents {
     /// The newest membership in the log, committed or not.
     membership: Membership,
     last: LogId,
@@ -118,7 +118,7 @@ pub fn force(
                  given up. Start {id} without both options"
             );
         }
-        let Found { membership, last, .. } = examine(folder, options.clone())?;
+        let FolderContents { membership, last, .. } = examine(folder, options.clone())?;
         if let Some((_, running)) = answering_members(&membership, &identity, own, config)?.pop_first() {
             return Err(give_up::still_runs(&running.id));
         }
@@ -148,7 +148,7 @@ pub fn force(
 }
 
 /// Reads the data folder of a stopped node.
-fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<Found> {
+fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<FolderContents> {
     let stamp = options.stamp;
     let disk = Arc::new(RealDisk::new());
     let (log, recovered) = Log::open(&folder.log_dir(), options, disk.clone(), Arc::new(NoObserver))?;
@@ -176,7 +176,7 @@ fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<Found> {
     }
     log.close();
     let committed = recovered.committed.map(|(_, index)| index);
-    Ok(Found {
+    Ok(FolderContents {
         membership,
         last: LogId { term, index },
         committed: committed.max(indexed.applied.map(|at| at.index)),
@@ -190,7 +190,7 @@ fn answering_members(
     identity: &Identity,
     own: &NodeSpec,
     config: &ClusterConfig,
-) -> anyhow::Result<Answering> {
+) -> anyhow::Result<RunningMembers> {
     // If this node's address differs from its address in the stored membership, the node may run in a copy of the
     // cluster. The other stored addresses then lead to the original cluster, whose nodes must not count as peers.
     let has_moved = membership.members.get(&identity.raft_id) != Some(&member(own));
@@ -220,7 +220,7 @@ fn answering_members(
 fn refuse_majority(
     membership: &Membership,
     identity: &Identity,
-    answering: &Answering,
+    answering: &RunningMembers,
 ) -> anyhow::Result<()> {
     let is_alive = |id: &&RaftId| **id == identity.raft_id || answering.contains_key(id);
     let has_majority = |voters: &BTreeSet<RaftId>| voters.iter().filter(is_alive).count() * 2 > voters.len();
@@ -237,7 +237,7 @@ fn refuse_majority(
 /// Returns an error if a running member's log is newer than this node's, which ends with `last`. That log may contain
 /// acknowledged messages. As in an election, the term counts first: a former leader can have a long log that was never
 /// committed.
-fn refuse_older(id: &str, last: LogId, answering: &Answering) -> anyhow::Result<()> {
+fn refuse_older(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Result<()> {
     let ends = answering.values().map(|status| {
         let term = status.terms.last().map(|run| run.term);
         let term = term.or(status.tail.last().map(|entry| entry.term));
@@ -262,13 +262,13 @@ fn refuse_older(id: &str, last: LogId, answering: &Answering) -> anyhow::Result<
     )
 }
 
-fn list(members: &Answering) -> String {
+fn list(members: &RunningMembers) -> String {
     let names: BTreeSet<&str> = members.values().map(|status| status.id.as_str()).collect();
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
 /// Logs how the new cluster's messages may differ from those that the old cluster acknowledged.
-fn report_missing(found: &Found, id: &str, old_cluster: ClusterId, answering: &Answering) {
+fn report_missing(found: &FolderContents, id: &str, old_cluster: ClusterId, answering: &RunningMembers) {
     let last = found.last.index;
     tracing::warn!(
         target: "node",

@@ -8,7 +8,7 @@ use wiber_protocol::{
     membership::Member,
     probe::{Probe, ProbeHead, name_crc},
 };
-use wiber_time::{ClockSync, MS, News, Now, SECOND, US, Votes, clock_sync::Own, peer::Outcome};
+use wiber_time::{ClockSync, MS, SyncEvent, Now, SECOND, US, Votes, clock_sync::ClockIdentity, peer::Outcome};
 
 use crate::{
     clock::ClusterClock,
@@ -221,12 +221,12 @@ impl Task {
     }
 
     /// Logs the clock events in `news`. If cluster time was just updated, `update` is the time of that update.
-    fn report(&mut self, news: &[News], update: Option<&Now>) {
+    fn report(&mut self, news: &[SyncEvent], update: Option<&Now>) {
         let injected_ns = update.map_or(0, |now| now.injected_ns - self.injected_ns);
         self.injected_ns += injected_ns;
         for event in news {
             // Skip a clock jump that an injected fault has caused. The injection has its own log line.
-            if matches!(event, News::ClockSet { by_ns } if by_ns.abs_diff(injected_ns) < injected_ns.unsigned_abs() / 2)
+            if matches!(event, SyncEvent::ClockSet { by_ns } if by_ns.abs_diff(injected_ns) < injected_ns.unsigned_abs() / 2)
             {
                 continue;
             }
@@ -268,7 +268,7 @@ fn log_clocks(clock_sync: &ClockSync, now: &Now) {
         let Some(offset) = peer.wall_offset(now).filter(|_| peer.is_fresh(now.mono_ns)) else {
             return format!("{} unknown (no recent answer)", peer.name);
         };
-        let Own { machine, .. } = clock_sync.own();
+        let ClockIdentity { machine, .. } = clock_sync.own();
         let truth = match peer.truth_ns(now, *machine) {
             Some(truth_ns) => format!(" (really {})", signed(truth_ns)),
             None => String::new(),

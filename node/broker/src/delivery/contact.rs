@@ -17,11 +17,11 @@ const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Durat
 const PINGED_FOR: Duration = Duration::from_millis(1_500);
 
 /// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ends`].
-type Ends = (u64, u64);
+type EndedDeliveries = (u64, u64);
 
 /// The signs of life that a worker gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Habit {
+enum HeartbeatKind {
     /// The worker gives no regular signs of life, so every job that was sent counts as having reached it.
     #[default]
     Silent,
@@ -32,8 +32,8 @@ enum Habit {
 }
 
 #[derive(Debug, Default)]
-struct Signs {
-    habit: Habit,
+struct SignsOfLife {
+    habit: HeartbeatKind,
     heard: Option<Instant>,
     /// `sent` is the number of the last delivery that was sent. `reached` is the number of the last delivery that has
     /// reached the worker.
@@ -43,67 +43,67 @@ struct Signs {
     spoke: Option<Instant>,
     /// The values last read from the group's state: the member's counters in `ended`, and the group's acknowledgement
     /// timeout in `ack_timeout_ms`.
-    ended: Ends,
+    ended: EndedDeliveries,
     ack_timeout_ms: u64,
 }
 
-impl Signs {
+impl SignsOfLife {
     fn hear(&mut self, now: Instant) {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
     /// Counts a pinging worker's answer to a job as a sign of life. Answers arrive on other connections, so they are
     /// detected in the group's state: a delivery has ended, and none has timed out.
-    fn follow_answers(&mut self, ended: Ends, now: Instant) {
+    fn follow_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
-        if self.habit == Habit::Pings && ended.0 != before.0 && ended.1 == before.1 {
+        if self.habit == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
             self.hear(now);
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Contact {
-    signs: Mutex<Signs>,
+pub(super) struct WorkerContact {
+    signs: Mutex<SignsOfLife>,
     /// Notified when a job is sent with a different acknowledgement timeout than the previous job.
     pub has_other_timeout: Notify,
 }
 
-impl Contact {
+impl WorkerContact {
     /// Notes a `PING`. The initial `HOLD` command counts as the first ping.
     pub(super) fn note_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
         signs.spoke = Some(now);
-        if signs.habit == Habit::Silent
+        if signs.habit == HeartbeatKind::Silent
             && signs
                 .heard
                 .is_some_and(|last| PING_PAUSES.contains(&(now - last)))
         {
-            signs.habit = Habit::Pings;
+            signs.habit = HeartbeatKind::Pings;
         }
-        if signs.habit != Habit::Confirms {
+        if signs.habit != HeartbeatKind::Confirms {
             signs.hear(now);
         }
     }
 
     pub(super) fn note_taken(&self, now: Instant) {
         let mut signs = self.signs.lock();
-        (signs.habit, signs.spoke) = (Habit::Confirms, Some(now));
+        (signs.habit, signs.spoke) = (HeartbeatKind::Confirms, Some(now));
         signs.hear(now);
     }
 
     /// Checks for new answers when the member has no jobs left. Without this check, the member's last answer would be
     /// noticed only when the next job is sent, and would be mistaken for a fresh sign of life.
-    pub(super) fn note_idle(&self, ended: Ends, now: Instant) {
+    pub(super) fn note_idle(&self, ended: EndedDeliveries, now: Instant) {
         self.signs.lock().follow_answers(ended, now);
     }
 
     /// Notes that the deliveries up to the number `last` are being sent.
-    pub(super) fn note_sent(&self, last: u64, ended: Ends, ack_timeout_ms: u64, now: Instant) {
+    pub(super) fn note_sent(&self, last: u64, ended: EndedDeliveries, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
         signs.sent = last;
-        let lasting = if signs.habit == Habit::Confirms {
+        let lasting = if signs.habit == HeartbeatKind::Confirms {
             CONFIRMED_FOR
         } else {
             PINGED_FOR
@@ -118,15 +118,15 @@ impl Contact {
 
     /// Returns the number of the last delivery that has reached the worker. Later deliveries may be given back to the
     /// group. `None` means that none may be given back. `oldest` is the delivery number of the member's oldest job.
-    pub(super) fn reached(&self, oldest: u64, ended: Ends, now: Instant) -> Option<u64> {
+    pub(super) fn reached(&self, oldest: u64, ended: EndedDeliveries, now: Instant) -> Option<u64> {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
         match signs.habit {
-            Habit::Silent => None,
+            HeartbeatKind::Silent => None,
             // The worker has received its oldest job, and that job's handler may be blocking the worker's process.
             // Return none of the worker's jobs to the group, because the worker would still run them later.
-            Habit::Pings if oldest <= signs.reached => None,
-            Habit::Pings | Habit::Confirms => Some(signs.reached),
+            HeartbeatKind::Pings if oldest <= signs.reached => None,
+            HeartbeatKind::Pings | HeartbeatKind::Confirms => Some(signs.reached),
         }
     }
 
@@ -143,7 +143,7 @@ mod tests {
     fn a_job_has_reached_a_worker_that_was_heard_just_before_or_afterwards() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let contact = Contact::default();
+        let contact = WorkerContact::default();
         contact.note_ping(at(0));
         contact.note_ping(at(1));
         contact.note_sent(1, (0, 0), 1, at(9_000));

@@ -11,7 +11,7 @@ use super::letter::{dead_letter, keep_original};
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
-    write::{PublishResult, Stamper, disk_space::Purpose},
+    write::{PublishResult, Stamper, disk_space::WritePurpose},
 };
 
 /// Limits of one commit: the number of dead letters, and the size after which no further letter is added.
@@ -84,7 +84,7 @@ async fn write_dead_letters(
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     // Use only half of the disk budget, because the last dead letter may overshoot `most_bytes`. A commit that exceeds
     // the budget is refused as a whole.
-    let most_bytes = (replica.disk_space.budget(Purpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
+    let most_bytes = (replica.disk_space.budget(WritePurpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
     for (key, due_letter) in due {
         if bytes >= most_bytes {
             break;

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use wiber_protocol::work_op::{Joiner, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Holder, Key, State};
 
-use super::{contact::Contact, jobs::JobReader};
+use super::{contact::WorkerContact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
 /// The number of checks per acknowledgement timeout. A job's deadline is extended only at every second check, so a job
@@ -32,18 +32,18 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The task that keeps extending the deadlines of the jobs held by the member `token`. It stops extending a job after
 /// the duration `longest`.
-pub(super) struct Holding {
+pub(super) struct DeadlineExtender {
     pub replica: Arc<Replica>,
     pub key: Key,
     pub token: u64,
     pub local: Arc<LocalMember>,
-    pub contact: Arc<Contact>,
+    pub contact: Arc<WorkerContact>,
     pub longest: Duration,
 }
 
 /// What the task remembers from one check to the next.
 #[derive(Default)]
-struct Seen {
+struct LastCheck {
     /// For each delivery, when it was first seen and last extended.
     jobs: BTreeMap<u64, (Instant, Instant)>,
     ack_timeout: Option<Duration>,
@@ -51,10 +51,10 @@ struct Seen {
     drained: Option<(Instant, Joiner)>,
 }
 
-impl Holding {
+impl DeadlineExtender {
     /// Runs until the member has left.
     pub(super) async fn run(self) {
-        let mut seen = Seen::default();
+        let mut seen = LastCheck::default();
         loop {
             let (actions, pause) = {
                 let state = self.replica.state.read();
@@ -82,7 +82,7 @@ impl Holding {
     }
 
     /// Returns a request to extend the deadline for each of the member's jobs that needs an extension now.
-    fn extend(&self, group: &Consumer, member: &Holder, seen: &mut Seen) -> Vec<WorkAction> {
+    fn extend(&self, group: &Consumer, member: &Holder, seen: &mut LastCheck) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
         // If the acknowledgement timeout has changed, extend at once, because a job keeps its old deadline until it is
         // extended.
@@ -117,7 +117,7 @@ impl Holding {
         group: &Consumer,
         member: &Holder,
         state: &State,
-        seen: &mut Seen,
+        seen: &mut LastCheck,
     ) -> Vec<WorkAction> {
         let now = Instant::now();
         let Some(oldest) = seen.jobs.keys().next() else {

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{Job, OnSend, contact::Contact, holding::Holding, jobs::JobReader, load::PAGE_RECORDS};
+use super::{Job, OnSend, contact::WorkerContact, holding::DeadlineExtender, jobs::JobReader, load::PAGE_RECORDS};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
@@ -45,7 +45,7 @@ pub struct Membership {
     key: Key,
     pub(crate) token: u64,
     local: Arc<LocalMember>,
-    contact: Arc<Contact>,
+    contact: Arc<WorkerContact>,
     /// Whether the replicated state may contain this member. If so, dropping the membership must commit a `Leave`.
     pub(crate) may_be_known: bool,
     /// The deliveries whose nacks are not applied yet.
@@ -61,7 +61,7 @@ pub struct Feed {
     reader: JobReader,
     token: u64,
     local: Arc<LocalMember>,
-    contact: Arc<Contact>,
+    contact: Arc<WorkerContact>,
     /// `read` is the number of the last delivery that was read. `skips` is the number of the last skip that was
     /// reported to the client. A skip is a range of records that were deleted before their delivery.
     read: u64,
@@ -71,7 +71,7 @@ pub struct Feed {
 }
 
 /// The next output for a member's client.
-pub enum News {
+pub enum MemberOutput {
     /// The first and last offset of records that were deleted before their delivery.
     Skipped(u64, u64),
     /// There are records to send. The caller gets them with [`Feed::read`].
@@ -113,7 +113,7 @@ impl Membership {
     /// Starts a task that keeps extending the deadline of each of the member's records, for at most `longest` per
     /// record. The task ends with the membership.
     pub fn hold(&mut self, longest: Duration) {
-        let holding = Holding {
+        let holding = DeadlineExtender {
             replica: self.replica.clone(),
             key: self.key.clone(),
             token: self.token,
@@ -262,7 +262,7 @@ impl Drop for Membership {
 
 impl Feed {
     /// Waits until there is something to send. Fails when the membership has ended.
-    pub async fn news(&mut self) -> Result<News, MembershipEnd> {
+    pub async fn news(&mut self) -> Result<MemberOutput, MembershipEnd> {
         if std::mem::take(&mut self.must_pause) {
             Box::pin(tokio::time::sleep(UNREADABLE_PAUSE)).await;
         }
@@ -276,14 +276,14 @@ impl Feed {
             })?;
             if let Some([number, first, last]) = skip {
                 self.skips = number;
-                return Ok(News::Skipped(first, last));
+                return Ok(MemberOutput::Skipped(first, last));
             }
             match next {
                 Some(has_last_attempt) => {
                     if has_last_attempt && self.read > 0 {
                         tokio::time::sleep(LAST_ATTEMPT_PAUSE).await;
                     }
-                    return Ok(News::Jobs);
+                    return Ok(MemberOutput::Jobs);
                 }
                 None => self.local.wake.notified().await,
             }

@@ -8,13 +8,13 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::timeout};
 use wiber_protocol::stream_op::ConsumerDefinition;
-use wiber_state::{Consumer, Key, Plan, State, Wanted};
+use wiber_state::{Consumer, Key, Plan, State, ChoiceLimits};
 
 use crate::replica::Replica;
 
 /// What a request for records would get, according to this node's state.
 #[derive(Default)]
-pub(crate) struct Prospect {
+pub(crate) struct DeliveryForecast {
     pub plan: Plan,
     /// The replicated clock that the plan assumes.
     pub now_ms: u64,
@@ -25,13 +25,13 @@ pub(crate) struct Prospect {
     pub idle: Option<Arc<ConsumerDefinition>>,
 }
 
-impl Prospect {
+impl DeliveryForecast {
     pub(crate) fn of(
         replica: &Replica,
         state: &State,
         key: &Key,
         consumer: &Consumer,
-        wanted: Wanted,
+        wanted: ChoiceLimits,
     ) -> Self {
         let now_ms = replica.deliveries.clock_ms(state.clock_ms);
         let plan = state.plan(key, consumer, now_ms, wanted);

@@ -14,9 +14,9 @@ use wiber_protocol::{
     rpc::PublishOutcome,
     work_op::{Parting, WorkAction},
 };
-use wiber_state::{Key, Wanted};
+use wiber_state::{Key, ChoiceLimits};
 
-use super::{Job, jobs::JobReader, prospect::Prospect};
+use super::{Job, jobs::JobReader, prospect::DeliveryForecast};
 use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, replica::Replica};
 
 /// At most this many waiting pulls of a group watch for new records at the same time. The other pulls wait for their
@@ -31,9 +31,9 @@ const MAX_PULL_BYTES: usize = 3 << 20;
 
 /// One semaphore per group, which lets `WATCHING_PULLS` waiting pulls watch the state at a time.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
+pub(crate) struct WatchPermits(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
 
-impl Turns {
+impl WatchPermits {
     pub(crate) fn of(&self, key: &Key) -> Arc<Semaphore> {
         let mut all = self.0.lock();
         all.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -138,7 +138,7 @@ impl Replica {
         &self,
         key: &Key,
         knows_steps: bool,
-    ) -> Result<Option<Prospect>, GroupRefusal> {
+    ) -> Result<Option<DeliveryForecast>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
             // The group may still be stored in `state.groups`, as before log format 3. In that case, report no
@@ -148,7 +148,7 @@ impl Replica {
                 .map(|_| None)
                 .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
         };
-        let prospect = Prospect::of(self, &state, key, group, Wanted::records(1, 0));
+        let prospect = DeliveryForecast::of(self, &state, key, group, ChoiceLimits::records(1, 0));
         let is_worthwhile = prospect.has_work()
             || prospect.plan.is_unfinished
             || group.has_overdue(prospect.now_ms)

@@ -37,7 +37,7 @@ const GONE: &str = "the result has expired, or was deleted";
 
 /// How much of a job to show.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Detail {
+pub(crate) enum DetailLevel {
     Whole,
     /// Only the first `PREVIEW_CHARS` characters of each text, for a list of jobs.
     Listed,
@@ -46,7 +46,7 @@ pub(crate) enum Detail {
 }
 
 /// A job with its data, result and errors from the log. A record that was deleted just before the read is `None`.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedJob {
     pub view: JobView,
     pub data: Option<Record>,
     pub result: Option<Record>,
@@ -61,14 +61,14 @@ impl Replica {
         &self,
         queue: &str,
         mut views: Vec<JobView>,
-        detail: Detail,
-    ) -> Result<Vec<Loaded>, FetchError> {
+        detail: DetailLevel,
+    ) -> Result<Vec<LoadedJob>, FetchError> {
         let (key, results_topic) = (Key::queue(queue), format!("{RESULTS_PREFIX}{queue}"));
         let (mut stored, mut letters, mut delayed, mut notes, mut results) =
             (vec![], vec![], vec![], vec![], vec![]);
         for view in &mut views {
             view.data
-                .take_if(|_| detail == Detail::End && !view.record.id.is_empty());
+                .take_if(|_| detail == DetailLevel::End && !view.record.id.is_empty());
             match view.data {
                 Some(JobData::Stored(offset)) => stored.push(offset),
                 Some(JobData::Letter(offset)) => letters.push(offset),
@@ -123,7 +123,7 @@ impl Replica {
                 .iter()
                 .map(|offset| record_at(&notes, (*offset)?))
                 .collect();
-            Ok(Loaded {
+            Ok(LoadedJob {
                 view,
                 data,
                 result,
@@ -217,7 +217,7 @@ fn is_producers((name, value): &(String, String)) -> bool {
     }
 }
 
-impl Loaded {
+impl LoadedJob {
     /// Returns `(field name, content)` for each part of the job that a text search covers.
     pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let record = &self.view.record;
@@ -253,9 +253,9 @@ impl Loaded {
         }
     }
 
-    pub(crate) fn into_record(self, detail: Detail) -> JobRecord {
+    pub(crate) fn into_record(self, detail: DetailLevel) -> JobRecord {
         let shown = |body: &[u8]| {
-            if detail == Detail::Listed {
+            if detail == DetailLevel::Listed {
                 (preview(body), None)
             } else {
                 text_or_base64(body)
@@ -263,9 +263,9 @@ impl Loaded {
         };
         let missing = self.missing_result().map(str::to_owned);
         let mut record = self.view.record;
-        if let Some(data) = self.data.filter(|_| detail != Detail::End) {
+        if let Some(data) = self.data.filter(|_| detail != DetailLevel::End) {
             (record.text, record.base64) = shown(&data.body);
-            if detail == Detail::Whole {
+            if detail == DetailLevel::Whole {
                 record.headers = data.headers.into_iter().filter(is_producers).collect();
                 record.keeps_no_result = self.view.keep_result_ms == 0;
             }
@@ -285,7 +285,7 @@ impl Loaded {
             record.error_kind = header(&note, HEADER_ERROR_KIND)
                 .filter(|kind| !kind.is_empty())
                 .map(str::to_owned);
-            attempt.error = record.error.clone().filter(|_| detail == Detail::Whole);
+            attempt.error = record.error.clone().filter(|_| detail == DetailLevel::Whole);
             attempt.error_kind.clone_from(&record.error_kind);
         }
         let unanswered = match record.attempts.last().and_then(|attempt| attempt.outcome) {
@@ -299,10 +299,10 @@ impl Loaded {
         if unanswered.is_some() || matches!(record.state, JobStatus::Done | JobStatus::Sleeping) {
             (record.error, record.error_kind) = (unanswered.map(str::to_owned), None);
         }
-        if let Some(error) = record.error.as_deref().filter(|_| detail == Detail::Listed) {
+        if let Some(error) = record.error.as_deref().filter(|_| detail == DetailLevel::Listed) {
             record.error = preview(error_cause(error, record.error_kind.as_deref()).as_bytes());
         }
-        if detail == Detail::End {
+        if detail == DetailLevel::End {
             (record.attempts, record.key, record.progress) = (Vec::new(), None, None);
         }
         record

@@ -15,7 +15,7 @@ const STEP_BYTES: usize = 4 << 20;
 
 /// A dead letter of the group.
 #[derive(Clone, Copy)]
-pub(crate) struct Found {
+pub(crate) struct FoundDeadLetter {
     pub letter: Letter,
     /// Whether the topic of the original record has restarted at offset 1 since the dead letter was written. If so, the
     /// letter's `offset` no longer identifies the original record.
@@ -31,7 +31,7 @@ impl Replica {
         key: &Key,
         within: &mut Range<u64>,
         named: Option<&[u64]>,
-    ) -> Result<Vec<Found>, FetchError> {
+    ) -> Result<Vec<FoundDeadLetter>, FetchError> {
         let read = self.read_letters(key, within, named).await?;
         Ok(read.into_iter().map(|(found, _)| found).collect())
     }
@@ -42,7 +42,7 @@ impl Replica {
         key: &Key,
         within: &mut Range<u64>,
         named: Option<&[u64]>,
-    ) -> Result<Vec<(Found, Committed)>, FetchError> {
+    ) -> Result<Vec<(FoundDeadLetter, Committed)>, FetchError> {
         let dead_topic = key.dead_topic();
         let (created_index, end) = {
             let state = self.state.read();
@@ -81,7 +81,7 @@ impl Replica {
             .filter(|dead| is_wanted(dead.offset))
             .filter_map(|dead| {
                 let offset = original_offset(&dead.record, key)?;
-                let found = Found {
+                let found = FoundDeadLetter {
                     letter: Letter {
                         dead_offset: dead.offset,
                         offset,

@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Committed, JobView, Signal, State, StoredResult};
 
-use super::records::Detail;
+use super::records::DetailLevel;
 use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
 
 /// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
@@ -101,7 +101,7 @@ impl Replica {
         };
         let view = without_record(&self.state.read(), queue, id);
         let Some(view) = view else { return Ok(None) };
-        let Some(job) = Box::pin(self.load_jobs(queue, vec![view], Detail::End))
+        let Some(job) = Box::pin(self.load_jobs(queue, vec![view], DetailLevel::End))
             .await?
             .pop()
         else {

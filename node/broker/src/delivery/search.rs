@@ -11,7 +11,7 @@ use wiber_protocol::job::{JobFilter, JobPage, JobRef};
 use wiber_state::{JobView, Key, SearchPosition, SearchStep, Signal, State};
 
 use self::matcher::Matcher;
-use super::records::{Detail, Loaded};
+use super::records::{DetailLevel, LoadedJob};
 use crate::{
     applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
 };
@@ -57,7 +57,7 @@ impl Replica {
                         next = Some(before);
                         break;
                     }
-                    page.jobs.push(job.into_record(Detail::Listed));
+                    page.jobs.push(job.into_record(DetailLevel::Listed));
                 }
                 before = behind;
             }
@@ -72,7 +72,7 @@ impl Replica {
         queue: &str,
         filter: &JobFilter,
         range: (SearchPosition, usize),
-    ) -> Result<SearchStep<Loaded>, FetchError> {
+    ) -> Result<SearchStep<LoadedJob>, FetchError> {
         if filter.find.is_some() {
             let (jobs, next) = Box::pin(self.sifting_step(queue, filter, range)).await?;
             let suspects = jobs
@@ -95,7 +95,7 @@ impl Replica {
             next = Some(found[last].1);
         }
         let (views, positions): (_, Vec<_>) = found.into_iter().unzip();
-        let loaded = self.load_jobs(queue, views, Detail::Listed).await?;
+        let loaded = self.load_jobs(queue, views, DetailLevel::Listed).await?;
         Ok((loaded.into_iter().zip(positions).collect(), next))
     }
 

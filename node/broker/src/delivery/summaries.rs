@@ -148,7 +148,7 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
 
 /// One step of a listing: the consumers visited during one hold of the state's lock. A consumer has a `GroupLine` only
 /// if `is_quick` is true for it.
-type Step = Vec<(Key, Option<GroupLine>)>;
+type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
     /// Visits up to `STEP` consumers, and stops at the first topic for which `continues` is false. Returns
@@ -158,7 +158,7 @@ impl Replica {
         from: Bound<&Key>,
         continues: impl Fn(&str) -> bool,
         is_wanted: impl Fn(&Consumer) -> bool,
-    ) -> (Step, Option<Bound<Key>>) {
+    ) -> (VisitedConsumers, Option<Bound<Key>>) {
         let state = self.state.read();
         let visited: Vec<_> = state
             .consumers

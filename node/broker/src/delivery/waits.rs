@@ -20,7 +20,7 @@ use tokio::{
 use wiber_protocol::job::{JobRef, JobStatus};
 use wiber_state::{JobView, Key, Signal, State};
 
-use super::records::{Detail, Loaded};
+use super::records::{DetailLevel, LoadedJob};
 use crate::{
     applied::job_signals::Listener,
     platform::pauses::share_thread,
@@ -67,7 +67,7 @@ pub(crate) struct Wait {
 }
 
 /// The result of checking one wait against this node's state.
-enum Finding {
+enum WaitCheck {
     /// The wait is over. Holds the ended job, or `None` if the job is unknown.
     End(Option<Box<JobView>>),
     Sleep(Signal),
@@ -89,9 +89,9 @@ impl Wait {
         }
     }
 
-    fn look(&mut self, state: &State) -> Finding {
+    fn look(&mut self, state: &State) -> WaitCheck {
         if self.job.serial.is_none() && !self.is_confirmed {
-            return Finding::Unconfirmed;
+            return WaitCheck::Unconfirmed;
         }
         let group = group_of(state, &self.queue);
         if self.group.is_some() && self.group != group {
@@ -99,10 +99,10 @@ impl Wait {
             (deleted.record.id, deleted.record.serial) = (self.job.id.clone(), self.job.serial);
             (deleted.record.state, deleted.record.error) =
                 (JobStatus::Cancelled, Some("the queue was deleted".to_owned()));
-            return Finding::End(Some(deleted.into()));
+            return WaitCheck::End(Some(deleted.into()));
         }
         match state.job(&self.queue, &self.job, state.clock_ms) {
-            Some(view) if self.owner.is_some() && self.owner != view.record.user => Finding::End(None),
+            Some(view) if self.owner.is_some() && self.owner != view.record.user => WaitCheck::End(None),
             Some(JobView { record, .. }) if !record.state.has_ended() => {
                 (self.job, self.group) = (
                     JobRef {
@@ -111,16 +111,16 @@ impl Wait {
                     },
                     group,
                 );
-                Finding::Sleep(Signal::of_end(&self.queue, record.serial.unwrap_or(0)))
+                WaitCheck::Sleep(Signal::of_end(&self.queue, record.serial.unwrap_or(0)))
             }
             Some(view) if self.is_confirmed || view.record.state == JobStatus::Done => {
-                Finding::End(Some(view.into()))
+                WaitCheck::End(Some(view.into()))
             }
-            _ if !self.is_confirmed || self.searched_group != group => Finding::Unconfirmed,
+            _ if !self.is_confirmed || self.searched_group != group => WaitCheck::Unconfirmed,
             _ if self.is_ahead && self.job.serial.is_none() => {
-                Finding::Sleep(Signal::of_id(&self.queue, &self.job.id))
+                WaitCheck::Sleep(Signal::of_id(&self.queue, &self.job.id))
             }
-            _ => Finding::End(None),
+            _ => WaitCheck::End(None),
         }
     }
 }
@@ -239,7 +239,7 @@ impl Waits {
 
     /// Checks up to `STEP_WAITS` woken waits. Returns `(tag, job)` for each wait that has ended, with `None` for an
     /// unknown job.
-    pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<Loaded>)>, FetchError> {
+    pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<LoadedJob>)>, FetchError> {
         share_thread().await;
         let (mut ended, mut by_queue, mut bytes) = (Vec::new(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), 0);
         {
@@ -249,16 +249,16 @@ impl Waits {
                     continue;
                 };
                 match wait.look(&state) {
-                    Finding::End(None) => ended.push((tag, None)),
-                    Finding::End(Some(view)) => {
+                    WaitCheck::End(None) => ended.push((tag, None)),
+                    WaitCheck::End(Some(view)) => {
                         bytes += view.note_bytes + view.letter.map_or(0, |_| view.data_bytes);
                         by_queue.entry(wait.queue).or_default().extend([(tag, *view)]);
                     }
-                    Finding::Sleep(signal) => {
+                    WaitCheck::Sleep(signal) => {
                         self.listener.sleep(tag, *wait.signal.insert(signal));
                         all.insert(tag, wait);
                     }
-                    Finding::Unconfirmed => {
+                    WaitCheck::Unconfirmed => {
                         self.unconfirmed.lock().insert(tag);
                         self.has_unconfirmed.notify_one();
                         all.insert(tag, wait);
@@ -270,7 +270,7 @@ impl Waits {
             }
         }
         for (queue, (tags, views)) in by_queue {
-            let loaded = self.replica.load_jobs(&queue, views, Detail::End).await?;
+            let loaded = self.replica.load_jobs(&queue, views, DetailLevel::End).await?;
             ended.extend(tags.into_iter().zip(loaded.into_iter().map(Some)));
         }
         Ok(ended)

@@ -32,13 +32,13 @@ fn patience(replica: &Replica) -> Duration {
 
 /// The leader's observations of a node that serves group members.
 #[derive(Clone, Copy)]
-struct Watched {
+struct WatchedNode {
     since: Instant,
     /// `(commit index that the node has yet to reach, time since which the node has been behind that index)`.
     lag: (Option<u64>, Instant),
 }
 
-type Lagging = BTreeMap<Arc<str>, Watched>;
+type Lagging = BTreeMap<Arc<str>, WatchedNode>;
 
 /// Regularly removes the group members that have no working connection. Runs forever. `node` is the name of this node.
 pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
@@ -135,7 +135,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
 
 /// Returns whether this leader considers `node` lost: it has left the cluster, refuses connections, or has been silent
 /// or behind for too long.
-fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging: &mut Lagging) -> bool {
+fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<WatchedNode>, lagging: &mut Lagging) -> bool {
     let (found, committed) = replica.raft.state(|state| {
         let found = state.members().find(|(_, member)| member.name == **node);
         (
@@ -152,7 +152,7 @@ fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<Watched>, lagging:
         .filter(|(index, _)| matched < *index)
         .unwrap_or((committed, now));
     let since = before.map_or(now, |before| before.since);
-    lagging.insert(node.clone(), Watched { since, lag });
+    lagging.insert(node.clone(), WatchedNode { since, lag });
     let silence = since_ack.unwrap_or_default().min(now - since);
     let has_ended = replica
         .links

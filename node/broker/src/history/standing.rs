@@ -9,7 +9,7 @@ use super::{Agreement, Comparison};
 
 /// Whether the majority agrees with this node when the members' committed logs conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum MajorityVerdict {
     /// No voter's committed log is known to differ from this node's.
     Undisputed,
     /// Some voters have a different committed log, but a majority agrees with this node.
@@ -35,7 +35,7 @@ pub(crate) fn standing(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],
     compared: &BTreeMap<RaftId, Comparison>,
-) -> Standing {
+) -> MajorityVerdict {
     let is_voter = |id: &RaftId| voter_sets.iter().any(|set| set.contains(id));
     let mut conflict: Option<Conflict> = None;
     for (id, found) in compared.iter().filter(|(id, _)| is_voter(id)) {
@@ -49,7 +49,7 @@ pub(crate) fn standing(
         }
     }
     let Some(conflict) = conflict else {
-        return Standing::Undisputed;
+        return MajorityVerdict::Undisputed;
     };
     let supports = |id: &&RaftId| {
         let same = compared.get(*id).map(|found| found.agreement);
@@ -61,11 +61,11 @@ pub(crate) fn standing(
         voter_sets.iter().all(has_majority)
     };
     if is_majority(&supports) {
-        Standing::Supported(conflict)
+        MajorityVerdict::Supported(conflict)
     } else if is_majority(&may_support) {
-        Standing::Undecided(conflict)
+        MajorityVerdict::Undecided(conflict)
     } else {
-        Standing::Outvoted(conflict)
+        MajorityVerdict::Outvoted(conflict)
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     const PREFIX: Agreement = Agreement::Same { up_to: Some(50) };
     const OTHER: Agreement = Agreement::Differs { from: 51 };
 
-    fn judged(voters: u64, found: &[(u64, Agreement)]) -> Standing {
+    fn judged(voters: u64, found: &[(u64, Agreement)]) -> MajorityVerdict {
         let compared = found.iter().map(|(id, agreement)| {
             let comparison = Comparison {
                 connection: 1,
@@ -99,34 +99,34 @@ mod tests {
 
     #[test]
     fn the_history_of_a_majority_goes_on() {
-        assert_eq!(judged(3, &[(2, SAME), (3, PREFIX)]), Standing::Undisputed);
+        assert_eq!(judged(3, &[(2, SAME), (3, PREFIX)]), MajorityVerdict::Undisputed);
         assert_eq!(
             judged(3, &[(2, SAME), (3, OTHER)]),
-            Standing::Supported(conflict(&[3]))
+            MajorityVerdict::Supported(conflict(&[3]))
         );
         assert_eq!(
             judged(3, &[(2, OTHER), (3, OTHER)]),
-            Standing::Outvoted(conflict(&[2, 3]))
+            MajorityVerdict::Outvoted(conflict(&[2, 3]))
         );
         // Two against two: neither side can have a majority.
         assert_eq!(
             judged(4, &[(2, SAME), (3, OTHER), (4, OTHER)]),
-            Standing::Outvoted(conflict(&[3, 4]))
+            MajorityVerdict::Outvoted(conflict(&[3, 4]))
         );
     }
 
     #[test]
     fn nobody_goes_on_while_no_majority_can_be_told() {
-        assert_eq!(judged(3, &[(2, OTHER)]), Standing::Undecided(conflict(&[2])));
+        assert_eq!(judged(3, &[(2, OTHER)]), MajorityVerdict::Undecided(conflict(&[2])));
         // The log of the third node ends before the difference, so it fits both histories.
         assert_eq!(
             judged(3, &[(2, OTHER), (3, PREFIX)]),
-            Standing::Undecided(conflict(&[2]))
+            MajorityVerdict::Undecided(conflict(&[2]))
         );
     }
 
     #[test]
     fn a_member_without_a_vote_does_not_count() {
-        assert_eq!(judged(3, &[(2, SAME), (9, OTHER)]), Standing::Undisputed);
+        assert_eq!(judged(3, &[(2, SAME), (9, OTHER)]), MajorityVerdict::Undisputed);
     }
 }

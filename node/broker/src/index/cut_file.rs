@@ -18,7 +18,7 @@ use wiber_folder::{
 use wiber_state::{Checkpoint, Snapshot};
 use wiber_storage::{Disk, Log};
 
-use super::{Index, Written, invalid};
+use super::{Index, SnapshotOnDisk, invalid};
 
 /// The file of the spare copy.
 pub(super) const SPARE: &str = "cut.spare";
@@ -201,7 +201,7 @@ impl Index {
     }
 
     /// Writes an encoded snapshot into the disk space that is reserved for it. [`Self::finish_cut`] must follow.
-    pub(super) fn write_cut(&self, written: &mut Written, bytes: Bytes) -> io::Result<()> {
+    pub(super) fn write_cut(&self, written: &mut SnapshotOnDisk, bytes: Bytes) -> io::Result<()> {
         let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
         if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept) {
@@ -218,13 +218,13 @@ impl Index {
 
     /// Reserves disk space for the next snapshot. Only then writes the spare copy to its file, if the copy is large,
     /// because the reservation needs the space more urgently.
-    pub(super) fn finish_cut(&self, written: &mut Written) -> io::Result<()> {
+    pub(super) fn finish_cut(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
         self.renew_reservation(written)?;
         self.store_spare(written)
     }
 
     /// Moves a large spare copy from memory into its file, if the disk has space.
-    pub(super) fn store_spare(&self, _locked: &Written) -> io::Result<()> {
+    pub(super) fn store_spare(&self, _locked: &SnapshotOnDisk) -> io::Result<()> {
         let large = self
             .spare_in_memory()
             .filter(|bytes| bytes.len() > self.max_spare_bytes);

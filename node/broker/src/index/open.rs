@@ -11,11 +11,11 @@ use wiber_folder::{
     atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
     data_dir::REBUILD,
 };
-use wiber_state::{Job, Purpose, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits};
+use wiber_state::{Job, SumPurpose, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits};
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{
-    Damage, Index, Written, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators, remembered_ids,
+    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators, remembered_ids,
     segment_file_name,
 };
 
@@ -91,9 +91,9 @@ pub(crate) fn open(
     let (cut, mut dropped) = (snapshot.checkpoint.applied, Vec::new());
     let mut state = index.restore(snapshot, &mut dropped)?;
     index.open_locators(cut.map_or(0, |cut| cut.index + 1))?;
-    let mut written = Written {
+    let mut written = SnapshotOnDisk {
         cut: cut.map(|cut| cut.index),
-        ..Written::default()
+        ..SnapshotOnDisk::default()
     };
     let snapshot_bytes = state.snapshot_bytes();
     index.checkpoint_bytes.store(
@@ -133,7 +133,7 @@ impl Index {
             checkpoint.applied.map_or(0, |cut| cut.index + 1),
             checkpoint.clock_ms,
         );
-        let mut saved = SavedState::new(checkpoint, deltas, Purpose::State).map_err(invalid)?;
+        let mut saved = SavedState::new(checkpoint, deltas, SumPurpose::State).map_err(invalid)?;
         let (mut metas, mut useless) = (Vec::new(), Vec::new());
         let last_entry = self.log.last().map(|(_, index)| index);
         for first in self.saved_segments()? {

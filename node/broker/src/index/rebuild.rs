@@ -3,7 +3,7 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
-use wiber_state::{Change, Job, Packer, Purpose, SealedSegment, State};
+use wiber_state::{Change, Job, Packer, SumPurpose, SealedSegment, State};
 use wiber_storage::Log;
 
 use super::{Index, invalid, not_found, segment_file_name};
@@ -16,7 +16,7 @@ impl Index {
     /// rebuilds them first. Blocks the thread. The caller must hold the lock `writing`.
     pub(super) fn rebuild(&self, first: u64, damage: &io::Error) -> io::Result<()> {
         tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
-        let (saved, ids) = self.state_before(first, &[], Purpose::State)?;
+        let (saved, ids) = self.state_before(first, &[], SumPurpose::State)?;
         let before = saved.into_state(self.limits, ids, Vec::new()).map_err(invalid)?;
         self.write(&replay(before, first, &self.log)?, &mut Packer::default())?;
         self.note_repair(self.dir.join(segment_file_name(first)), "the log");

@@ -14,9 +14,9 @@ use std::{io, sync::atomic::Ordering::Relaxed};
 use tokio::sync::oneshot;
 use wiber_folder::atomic_file::{at, is_full, temporary};
 use wiber_state::{SealedSegment, State};
-use wiber_storage::{BLOCK_BYTES, Loan};
+use wiber_storage::{BLOCK_BYTES, ReserveLoan};
 
-use super::{Index, Written};
+use super::{Index, SnapshotOnDisk};
 
 /// The node stops applying log entries while the queue of the [`super::IndexWriter`] has more items than this. On a
 /// full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
@@ -39,7 +39,7 @@ impl Index {
 
     /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the
     /// space. If `size_bytes` is `None`, borrows the expected size of this node's own next snapshot.
-    pub(crate) async fn borrow_room(&self, size_bytes: Option<u64>) -> Loan {
+    pub(crate) async fn borrow_room(&self, size_bytes: Option<u64>) -> ReserveLoan {
         let (sender, lent) = oneshot::channel();
         let bytes = size_bytes.unwrap_or_else(|| *self.expected_bytes.borrow()) + BLOCK_BYTES as u64;
         let loan = self
@@ -88,7 +88,7 @@ impl Index {
 
     /// Reserves at least `size_bytes` bytes of disk space for the next snapshot. If the disk is full, the call fails
     /// and the earlier reservation stays.
-    pub(super) fn reserve_for_snapshot(&self, written: &mut Written, size_bytes: u64) -> io::Result<()> {
+    pub(super) fn reserve_for_snapshot(&self, written: &mut SnapshotOnDisk, size_bytes: u64) -> io::Result<()> {
         let path = temporary(&self.cut_path());
         let file = match self.disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&path),
@@ -116,7 +116,7 @@ impl Index {
     }
 
     /// Like [`Self::reserve_for_snapshot`], but returns `Ok` if the disk is full, because the callers try again later.
-    pub(super) fn reserve_if_possible(&self, written: &mut Written, size_bytes: u64) -> io::Result<()> {
+    pub(super) fn reserve_if_possible(&self, written: &mut SnapshotOnDisk, size_bytes: u64) -> io::Result<()> {
         match self.reserve_for_snapshot(written, size_bytes) {
             Err(error) if !is_full(&error) => Err(error),
             Ok(()) | Err(_) => Ok(()),
@@ -124,7 +124,7 @@ impl Index {
     }
 
     /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
-    pub(super) fn renew_reservation(&self, written: &mut Written) -> io::Result<()> {
+    pub(super) fn renew_reservation(&self, written: &mut SnapshotOnDisk) -> io::Result<()> {
         // On a full disk, reserve only the current snapshot's size, because anything more would come out of the log's
         // reserve.
         if !self.log.has_disk_space() {
@@ -136,7 +136,7 @@ impl Index {
 
     /// Restores the reservation after a failed attempt to write a snapshot or to reserve more space. Empties the
     /// temporary file, and reserves its previous size again.
-    pub(super) fn reset_reservation(&self, written: &Written) -> io::Result<()> {
+    pub(super) fn reset_reservation(&self, written: &SnapshotOnDisk) -> io::Result<()> {
         let path = temporary(&self.cut_path());
         let again = || {
             let file = self.disk.open(&path)?;

@@ -20,7 +20,7 @@ use wiber_protocol::{
     record::{Batch, Record},
     rpc::PublishOutcome,
 };
-use wiber_state::{Change, Committed, Found, Job, State, StateLimits, WindowLimits, expand};
+use wiber_state::{Change, Committed, FoundEntries, Job, State, StateLimits, WindowLimits, expand};
 use wiber_storage::{LogOptions, NoObserver, StoredEntry, Writer};
 
 use super::*;
@@ -36,7 +36,7 @@ const TOPICS: [&str; 3] = ["a", "b", "rare"];
 
 /// An event in the random history of a node.
 #[derive(Clone, Debug)]
-enum Step {
+enum RandomEvent {
     /// Publishes records, each given as topic, id and length of the body.
     Publish(Vec<(usize, u8, u8)>),
     /// Retention deletes the oldest sealed segments, up to and including the one at this position.
@@ -49,16 +49,16 @@ enum Step {
     Damage(usize, usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = RandomEvent> {
     let record = (0..20_usize, 0..60_u8, 0..2_u8)
         .prop_map(|(topic, id, body)| (if topic == 19 { 2 } else { topic % 2 }, id, body));
     prop_oneof![
-        20 => prop::collection::vec(record, 1..6).prop_map(Step::Publish),
-        2 => (0..4_usize).prop_map(Step::Cut),
-        6 => (1..4_usize).prop_map(Step::DoJobs),
-        1 => Just(Step::Restart),
-        1 => any::<u64>().prop_map(Step::PowerLoss),
-        1 => (any::<usize>(), any::<usize>()).prop_map(|(file, byte)| Step::Damage(file, byte)),
+        20 => prop::collection::vec(record, 1..6).prop_map(RandomEvent::Publish),
+        2 => (0..4_usize).prop_map(RandomEvent::Cut),
+        6 => (1..4_usize).prop_map(RandomEvent::DoJobs),
+        1 => Just(RandomEvent::Restart),
+        1 => any::<u64>().prop_map(RandomEvent::PowerLoss),
+        1 => (any::<usize>(), any::<usize>()).prop_map(|(file, byte)| RandomEvent::Damage(file, byte)),
     ]
 }
 
@@ -185,8 +185,8 @@ impl Node {
         let mut next = self.state.topics.log_start_offset(topic);
         loop {
             let positions = match self.state.find(topic, next, 3) {
-                Found::Positions(positions) => positions,
-                Found::InFile(segment_range) => {
+                FoundEntries::Positions(positions) => positions,
+                FoundEntries::InFile(segment_range) => {
                     let tables = self
                         .index
                         .tables(segment_range.segment)
@@ -312,28 +312,28 @@ fn check(node: &Node, model: &Model) {
     }
 }
 
-fn run(steps: Vec<Step>) {
+fn run(steps: Vec<RandomEvent>) {
     let mut model = Model::new();
     let mut node = Node::open(MemoryDisk::new());
     for step in steps {
         match step {
-            Step::Publish(records) => node.commit(&model.publish(&records)),
-            Step::Cut(segments) => {
+            RandomEvent::Publish(records) => node.commit(&model.publish(&records)),
+            RandomEvent::Cut(segments) => {
                 if let Some(entry) = model.cut(segments) {
                     node.commit(&entry);
                 }
             }
-            Step::DoJobs(jobs) => node.do_jobs(jobs),
-            Step::Restart => {
+            RandomEvent::DoJobs(jobs) => node.do_jobs(jobs),
+            RandomEvent::Restart => {
                 node = node.restart();
                 check(&node, &model);
             }
-            Step::PowerLoss(seed) => {
+            RandomEvent::PowerLoss(seed) => {
                 node.disk.crash(seed);
                 node = node.restart();
                 check(&node, &model);
             }
-            Step::Damage(file, byte) => {
+            RandomEvent::Damage(file, byte) => {
                 let contents = node.disk.contents();
                 // Damage only index segments, because a damaged snapshot cannot be rebuilt.
                 let segments: Vec<_> = contents

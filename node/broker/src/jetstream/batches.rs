@@ -25,7 +25,7 @@ const MAX_TOTAL_BYTES: usize = 128 << 20;
 #[derive(Default)]
 pub(crate) struct Batches {
     /// The uncommitted batches, by connection id and then by `(stream, batch id)`.
-    open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
+    open: BTreeMap<u64, BTreeMap<(Arc<str>, String), OpenBatch>>,
     /// For each connection, the last batch that was dropped because it exceeded a limit, and the error. The message
     /// that exceeded the limit often asks for no reply, so the error is kept until the client tries to commit the
     /// batch.
@@ -34,7 +34,7 @@ pub(crate) struct Batches {
     last_owner: u64,
 }
 
-struct Open {
+struct OpenBatch {
     drafts: Vec<Draft<'static>>,
     bytes: usize,
     body_bytes: usize,
@@ -169,7 +169,7 @@ impl Batches {
         self.bytes += bytes;
         own.insert(
             name,
-            Open {
+            OpenBatch {
                 drafts,
                 bytes,
                 body_bytes,

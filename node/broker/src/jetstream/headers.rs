@@ -13,7 +13,7 @@ use wiber_protocol::{
 const FIRST_LINE: &str = "NATS/1.0";
 
 /// Headers to add to a block.
-pub type Added<'a> = &'a [(&'a str, &'a dyn Display)];
+pub type AddedHeaders<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the `(key, value)` pairs of a header block. Skips lines that are not of the form `Key: value`.
 pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -84,7 +84,7 @@ pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
 
 /// Builds the header block for `record`, from its own headers and the `added` ones. The block is empty if there are no
 /// headers at all.
-pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
+pub fn of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
     let kept = record
         .extras()
         .stream_message
@@ -95,7 +95,7 @@ pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         |block| with_origin(block, record),
     );
     // NATS clients recognise a deleted key by the header `KV-Operation: DEL`.
-    let tombstone: Added<'_> = if record.extras().ends_key {
+    let tombstone: AddedHeaders<'_> = if record.extras().ends_key {
         &[("KV-Operation", &"DEL")]
     } else {
         &[]
@@ -125,7 +125,7 @@ fn with_origin(block: &[u8], record: &Record) -> Vec<u8> {
 }
 
 /// Adds headers to a block, which may be empty.
-pub fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
+pub fn with(mut block: Vec<u8>, added: AddedHeaders<'_>) -> Vec<u8> {
     if !added.is_empty() {
         block.truncate(block.trim_ascii_end().len());
         if block.is_empty() {
@@ -138,9 +138,9 @@ pub fn with(mut block: Vec<u8>, added: Added<'_>) -> Vec<u8> {
 
 /// Returns the header block for a stored message that is sent without a consumer. Adds headers with the message's
 /// stream, subject, sequence and time.
-pub fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
+pub fn with_place(record: &Record, offset: u64, added: AddedHeaders<'_>) -> Vec<u8> {
     let time = super::times::time_text(Some(record.corrected_us));
-    let place: Added<'_> = &[
+    let place: AddedHeaders<'_> = &[
         ("Nats-Stream", &record.topic),
         ("Nats-Subject", &subject_of(record)),
         ("Nats-Sequence", &offset),
@@ -150,7 +150,7 @@ pub fn with_place(record: &Record, offset: u64, added: Added<'_>) -> Vec<u8> {
 }
 
 /// Builds a header block whose first line carries a status, such as `404 No Messages`.
-pub fn status(status: &str, headers: Added<'_>) -> Vec<u8> {
+pub fn status(status: &str, headers: AddedHeaders<'_>) -> Vec<u8> {
     let mut block = format!("{FIRST_LINE} {}", status.replace(['\r', '\n'], " ")).into_bytes();
     finish(&mut block, headers.iter().copied());
     block

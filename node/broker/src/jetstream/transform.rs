@@ -30,11 +30,11 @@ enum Part {
     /// `(position, separator)`: the part at that position, with each separator replaced by a dot.
     Split(usize, String),
     /// `(position, kind of cut, length in bytes)`: the part at that position, split or shortened.
-    Cut(usize, Cut, usize),
+    Cut(usize, SplitFunction, usize),
 }
 
 #[derive(Clone, Copy)]
-enum Cut {
+enum SplitFunction {
     SplitFromLeft,
     SplitFromRight,
     SliceFromLeft,
@@ -171,18 +171,18 @@ impl Part {
             )),
             ("random", [count]) => Ok(Self::Random(number(count)?.max(1))),
             ("split", [at, by]) => Ok(Self::Split(position(at)?, (*by).to_owned())),
-            ("splitfromleft", [at, bytes]) => cut(Cut::SplitFromLeft, at, bytes),
-            ("splitfromright", [at, bytes]) => cut(Cut::SplitFromRight, at, bytes),
-            ("slicefromleft", [at, bytes]) => cut(Cut::SliceFromLeft, at, bytes),
-            ("slicefromright", [at, bytes]) => cut(Cut::SliceFromRight, at, bytes),
-            ("left", [at, bytes]) => cut(Cut::Left, at, bytes),
-            ("right", [at, bytes]) => cut(Cut::Right, at, bytes),
+            ("splitfromleft", [at, bytes]) => cut(SplitFunction::SplitFromLeft, at, bytes),
+            ("splitfromright", [at, bytes]) => cut(SplitFunction::SplitFromRight, at, bytes),
+            ("slicefromleft", [at, bytes]) => cut(SplitFunction::SliceFromLeft, at, bytes),
+            ("slicefromright", [at, bytes]) => cut(SplitFunction::SliceFromRight, at, bytes),
+            ("left", [at, bytes]) => cut(SplitFunction::Left, at, bytes),
+            ("right", [at, bytes]) => cut(SplitFunction::Right, at, bytes),
             _ => Err(format!("unknown function in {text}")),
         }
     }
 }
 
-impl Cut {
+impl SplitFunction {
     fn pieces(self, word: &[u8], bytes: usize) -> Vec<&[u8]> {
         let rest = word.len().saturating_sub(bytes);
         match self {

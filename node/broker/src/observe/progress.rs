@@ -1,7 +1,7 @@
 //! Judges the health of a group by its progress. Counts of jobs alone do not tell a busy group from a stuck one.
 //!
-//! The node samples its groups in rounds. `Facts` is one sample. `Pace` keeps what the earlier rounds have shown: the rates
-//! of done and failed jobs, and since when the group stalls or fails. From `Facts` and `Pace`, the node derives the
+//! The node samples its groups in rounds. `GroupSample` is one sample. `RatesAndTimers` keeps what the earlier rounds have shown: the rates
+//! of done and failed jobs, and since when the group stalls or fails. From `GroupSample` and `RatesAndTimers`, the node derives the
 //! group's *harms*: problems such as a hung job or a missing worker.
 
 #![expect(
@@ -17,7 +17,7 @@ use wiber_protocol::{
     lanes::LaneWait,
     progress::{Harm, Progress},
 };
-use wiber_state::{Attempts, Signs};
+use wiber_state::{Attempts, ProgressFigures};
 
 /// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
 /// of the workers' database.
@@ -54,15 +54,15 @@ const LONG_S: f64 = 120.0;
 /// One sample of a group's state.
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct GroupSample {
     /// The group's job counts, without the jobs in `in_paused_lanes`, `sleeping` and `behind_sleepers`.
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
     pub sleeping: u64,
     pub behind_sleepers: u64,
-    pub signs: Signs,
+    pub signs: ProgressFigures,
     pub parked_keys: u64,
-    /// The progress that the longest-running job ([`Signs::oldest_delivery`]) has reported, as the bits of an `f64`.
+    /// The progress that the longest-running job ([`ProgressFigures::oldest_delivery`]) has reported, as the bits of an `f64`.
     pub fraction: Option<u64>,
     /// The date of the newest dead letter. `None` if the group's recent events include no dead letter.
     pub last_dead_ms: Option<i64>,
@@ -83,14 +83,14 @@ pub(crate) struct Facts {
     /// The offset of the oldest open job.
     pub oldest: u64,
     /// `oldest_ms` is the age of the oldest open job. `waited_ms` is how long the most recently started job
-    /// ([`Signs::newest_start`]) had waited. Each is `None` unless this round has read that job's record.
+    /// ([`ProgressFigures::newest_start`]) had waited. Each is `None` unless this round has read that job's record.
     pub oldest_ms: Option<u64>,
     pub waited_ms: Option<u64>,
 }
 
 /// Exponentially decaying sums of elapsed time and attempts, in which older events count less.
 #[derive(Clone, Copy, Default)]
-struct Recent {
+struct DecayingSums {
     seconds: f64,
     done: f64,
     /// The number of successful attempts, with older attempts weighted less. An attempt is successful if it leaves the
@@ -100,7 +100,7 @@ struct Recent {
     first_failed: f64,
 }
 
-impl Recent {
+impl DecayingSums {
     fn add(&mut self, seconds: f64, new: &Attempts, constant_s: f64) {
         let kept = (-seconds / constant_s).exp();
         self.seconds = self.seconds * kept + seconds;
@@ -128,13 +128,13 @@ impl Recent {
 
 /// A group's rates and timers, accumulated over all sampling rounds so far.
 #[derive(Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct RatesAndTimers {
     at: Instant,
     attempts: Attempts,
-    short: Recent,
-    long: Recent,
+    short: DecayingSums,
+    long: DecayingSums,
     /// Counts recent attempts like `long`, but is reset when the group has recovered.
-    judged: Recent,
+    judged: DecayingSums,
     /// Measures how often jobs fail for the first time:
     /// `(time of the last round with a first failure, moving average of the milliseconds between such rounds)`.
     new_failures: Option<(Instant, u64)>,
@@ -150,7 +150,7 @@ pub(crate) struct Pace {
     good_in_a_row: u64,
     /// `(number of the oldest running delivery, time at which it was first seen)`.
     running: Option<(u64, Instant)>,
-    /// `(progress that the longest-running job has reported, time of its last change)`. See [`Facts::fraction`].
+    /// `(progress that the longest-running job has reported, time of its last change)`. See [`GroupSample::fraction`].
     fraction: (Option<u64>, Instant),
     /// The usual run time of an attempt. It rises at once to a round's mean run time, but falls by at most 1/64 per
     /// round.
@@ -184,15 +184,15 @@ fn ms(from: Instant, to: Instant) -> u64 {
     (to - from).as_millis().try_into().unwrap_or(u64::MAX)
 }
 
-impl Pace {
+impl RatesAndTimers {
     /// Starts tracking a group that was idle at the time `at`. `attempts` are its counters at that time.
     pub(crate) fn new(at: Instant, attempts: Attempts) -> Self {
         Self {
             at,
             attempts,
-            short: Recent::default(),
-            long: Recent::default(),
-            judged: Recent::default(),
+            short: DecayingSums::default(),
+            long: DecayingSums::default(),
+            judged: DecayingSums::default(),
             new_failures: None,
             stalled_since: at,
             waiting_since: at,
@@ -213,7 +213,7 @@ impl Pace {
 
     /// Returns whether this round needs to read the publish times of two jobs from the log. The first flag is for the
     /// oldest open job, and the second for the job that started last.
-    pub(crate) fn wants_times(&self, facts: &Facts) -> [bool; 2] {
+    pub(crate) fn wants_times(&self, facts: &GroupSample) -> [bool; 2] {
         [
             open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
             facts.signs.attempts.started != self.attempts.started,
@@ -222,7 +222,7 @@ impl Pace {
 
     /// Adds the facts of a round, and returns the group's progress. `newly_lost` counts the jobs that the group has
     /// lost recently.
-    pub(crate) fn next(&mut self, facts: &Facts, newly_lost: u64, now: Instant) -> Progress {
+    pub(crate) fn next(&mut self, facts: &GroupSample, newly_lost: u64, now: Instant) -> Progress {
         self.advance(facts, now);
         let counts = JobCounts {
             lost: match facts.undismissed_lost {
@@ -273,7 +273,7 @@ impl Pace {
         progress
     }
 
-    fn advance(&mut self, facts: &Facts, now: Instant) {
+    fn advance(&mut self, facts: &GroupSample, now: Instant) {
         let (before, elapsed_ms) = (self.attempts, ms(self.at, now));
         let (new, is_open) = (since(&before, &facts.signs.attempts), open(&facts.counts) > 0);
         (self.at, self.attempts) = (now, facts.signs.attempts);
@@ -306,9 +306,9 @@ impl Pace {
             self.good_in_a_row + new.done + new.slept
         };
         if self.good_in_a_row >= RECOVERED && self.judged.failed_share() >= UNRELIABLE_SHARE {
-            self.judged = Recent {
+            self.judged = DecayingSums {
                 good: self.good_in_a_row as f64,
-                ..Recent::default()
+                ..DecayingSums::default()
             };
         }
         if new.first_failed > 0 {
@@ -369,7 +369,7 @@ impl Pace {
     }
 
     /// Returns the group's harms, the worst first. Leaves out a harm that is only the consequence of another harm.
-    fn harms(&self, facts: &Facts, progress: &Progress, now: Instant) -> Vec<Harm> {
+    fn harms(&self, facts: &GroupSample, progress: &Progress, now: Instant) -> Vec<Harm> {
         let (counts, streak) = (&progress.counts, self.streak());
         let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
         let has_no_worker = can_start(facts)
@@ -445,12 +445,12 @@ pub(crate) fn open(counts: &JobCounts) -> u64 {
 }
 
 /// Returns whether a job that has failed is still open.
-fn has_failed_job(facts: &Facts) -> bool {
+fn has_failed_job(facts: &GroupSample) -> bool {
     facts.counts.retrying > 0 || facts.signs.most_failed.is_some_and(|(_, failures)| failures > 0)
 }
 
 /// Returns whether a worker could start a job now, as far as the counts tell.
-fn can_start(facts: &Facts) -> bool {
+fn can_start(facts: &GroupSample) -> bool {
     let is_held = facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some());
     (facts.counts.waiting > 0 && !is_held)
         || (facts.counts.retrying > 0 && facts.next_attempt_in_ms == Some(0))

@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 use wiber_state::Attempts;
 
-use super::progress::{Facts, Pace, open};
+use super::progress::{GroupSample, RatesAndTimers, open};
 
 /// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
@@ -121,7 +121,7 @@ pub(crate) struct Sample {
     pub line: GroupLine,
     /// The number of pending records, not counting those that are parked or sleeping.
     pub pending: u64,
-    pub facts: Facts,
+    pub facts: GroupSample,
 }
 
 /// What the last sample of a group has shown.
@@ -143,7 +143,7 @@ struct Seen {
 #[derive(Default)]
 pub(crate) struct Watch {
     /// The previous round's observations, by topic and group. `None` before the first round.
-    seen: Option<BTreeMap<(String, String), (Seen, Pace)>>,
+    seen: Option<BTreeMap<(String, String), (Seen, RatesAndTimers)>>,
     last_round: Option<Instant>,
     /// The jobs that were lost before the node started. The first round does not report them as new.
     earlier: Losses,
@@ -180,7 +180,7 @@ impl Watch {
                 let new = || {
                     (
                         Seen::default(),
-                        Pace::new(last_round.unwrap_or(now), Attempts::default()),
+                        RatesAndTimers::new(last_round.unwrap_or(now), Attempts::default()),
                     )
                 };
                 all.get(&key).copied().unwrap_or_else(new)
@@ -191,7 +191,7 @@ impl Watch {
                     lost: earlier.get(&key).copied().unwrap_or(0),
                     ..Seen::default()
                 };
-                (seen, Pace::new(now, sample.facts.signs.attempts))
+                (seen, RatesAndTimers::new(now, sample.facts.signs.attempts))
             };
             let after = before.next(sample, now);
             for (groups, since) in found.iter_mut().zip(after.since) {
@@ -248,7 +248,7 @@ impl Watch {
 impl Seen {
     fn next(self, sample: &Sample, now: Instant) -> Self {
         let line = &sample.line;
-        let Facts {
+        let GroupSample {
             sleeping,
             behind_sleepers,
             signs,

@@ -26,10 +26,10 @@ pub(crate) struct Call {
 
 /// The calls of one disk that have not returned, at most one for each thread. Clones share the list.
 #[derive(Clone, Default)]
-pub(crate) struct DiskCalls(Arc<Mutex<Open>>);
+pub(crate) struct DiskCalls(Arc<Mutex<OpenCalls>>);
 
 #[derive(Default)]
-struct Open {
+struct OpenCalls {
     begun: u64,
     calls: Vec<Call>,
 }

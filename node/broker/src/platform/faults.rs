@@ -29,7 +29,7 @@ use wiber_protocol::{
 pub use self::probes::FaultyProbes;
 use self::{
     connection::FaultyTransport,
-    disk::{FlushDelay, Slow},
+    disk::{FlushDelay, SlowFlushing},
 };
 use super::{machine::Machine, runtime};
 
@@ -68,7 +68,7 @@ impl Machine {
     pub fn prepare_faults(&mut self, are_allowed: bool) {
         let faults = Faults::default();
         faults.is_dormant.store(!are_allowed, Relaxed);
-        self.disk = Arc::new(Slow {
+        self.disk = Arc::new(SlowFlushing {
             inner: self.disk.clone(),
             delay: faults.flush_delay.clone(),
         });

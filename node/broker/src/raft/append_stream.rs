@@ -9,7 +9,7 @@ use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
-    append_window::{Answered, AppendWindow},
+    append_window::{AnsweredAppend, AppendWindow},
     commit_notices::CommitNotices,
     convert,
     network::{Peer, PeerCheck, Rpc, failed},
@@ -70,7 +70,7 @@ pub(super) fn answers<C: PeerCheck>(
         let mut window = AppendWindow::new(max_wait);
         let (mut open, mut may_overlap) = (true, true);
         loop {
-            let Answered { last, is_late, answer } = tokio::select! {
+            let AnsweredAppend { last, is_late, answer } = tokio::select! {
                 biased;
                 Some(answered) = window.next_answer(link) => answered,
                 request = input.next(), if open && window.has_room() => {

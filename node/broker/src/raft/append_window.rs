@@ -19,7 +19,7 @@ const MIN_BYTES: usize = 2 * APPEND_BYTES;
 const MAX_BYTES: usize = APPEND_WINDOW * APPEND_BYTES;
 
 pub(super) struct AppendWindow {
-    unanswered: VecDeque<Sent>,
+    unanswered: VecDeque<SentAppend>,
     bytes: usize,
     max_bytes: usize,
     /// The time of the newest answer. An append's timeout begins only when the append before it is answered.
@@ -27,14 +27,14 @@ pub(super) struct AppendWindow {
     max_stall: Duration,
 }
 
-struct Sent {
+struct SentAppend {
     last: Option<LogId>,
     bytes: usize,
     at: Instant,
     reply: Reply,
 }
 
-pub(super) struct Answered {
+pub(super) struct AnsweredAppend {
     /// The append's last entry, if it had entries.
     pub last: Option<LogId>,
     /// Whether the answer took more than half the timeout.
@@ -60,7 +60,7 @@ impl AppendWindow {
     pub(super) fn push(&mut self, last: Option<LogId>, bytes: usize, reply: Reply) {
         let at = Instant::now();
         self.bytes += bytes;
-        self.unanswered.push_back(Sent {
+        self.unanswered.push_back(SentAppend {
             last,
             bytes,
             at,
@@ -69,12 +69,12 @@ impl AppendWindow {
     }
 
     /// Waits for the answer to the oldest append. Returns `None` if all are answered. Cancelling the wait loses nothing.
-    pub(super) async fn next_answer(&mut self, link: &Link) -> Option<Answered> {
+    pub(super) async fn next_answer(&mut self, link: &Link) -> Option<AnsweredAppend> {
         let oldest = self.unanswered.front_mut()?;
         let since = oldest.at.max(self.answered_at);
         let answer = link.answer(&mut oldest.reply);
         let answer = link.unless_stalled(since, self.max_stall, answer).await;
-        let Sent { last, bytes, at, .. } = self.unanswered.pop_front()?;
+        let SentAppend { last, bytes, at, .. } = self.unanswered.pop_front()?;
         self.answered_at = Instant::now();
         self.bytes -= bytes;
         let is_late = self.answered_at - at > self.max_stall / 2;
@@ -84,7 +84,7 @@ impl AppendWindow {
             self.max_bytes + bytes
         };
         self.max_bytes = max_bytes.clamp(MIN_BYTES, MAX_BYTES);
-        Some(Answered {
+        Some(AnsweredAppend {
             last,
             is_late,
             answer,

@@ -26,16 +26,16 @@ pub const PAGE_BYTES: usize = 64 << 10;
 /// The position of a subscription. `read/start.rs` makes one.
 pub struct Cursor {
     pub(super) replica: Arc<Replica>,
-    pub(super) of: Followed,
+    pub(super) of: CursorKind,
 }
 
-pub(super) enum Followed {
+pub(super) enum CursorKind {
     Topic(TopicCursor),
     Pattern(PatternCursor),
 }
 
 /// What a cursor reads next.
-pub enum Next {
+pub enum NextRead {
     /// The records of a topic from this offset on.
     Offset(u64),
     /// A topic's table: the newest record of each key between the offsets `first` and `last`.
@@ -45,10 +45,10 @@ pub enum Next {
 }
 
 impl Cursor {
-    pub fn next(&self) -> Next {
+    pub fn next(&self) -> NextRead {
         match &self.of {
-            Followed::Topic(cursor) => cursor.next(),
-            Followed::Pattern(cursor) => Next::After(cursor.lamport()),
+            CursorKind::Topic(cursor) => cursor.next(),
+            CursorKind::Pattern(cursor) => NextRead::After(cursor.lamport()),
         }
     }
 
@@ -65,16 +65,16 @@ impl Cursor {
 
     fn changes(&mut self) -> &mut watch::Receiver<u64> {
         match &mut self.of {
-            Followed::Topic(cursor) => &mut cursor.changed,
-            Followed::Pattern(cursor) => &mut cursor.watch.changed,
+            CursorKind::Topic(cursor) => &mut cursor.changed,
+            CursorKind::Pattern(cursor) => &mut cursor.watch.changed,
         }
     }
 
     /// Returns whether more records may be available. This check is cheap, because it does not search the index.
     pub fn has_more(&self) -> bool {
         match &self.of {
-            Followed::Topic(cursor) => cursor.behind(&self.replica) > 0,
-            Followed::Pattern(cursor) => cursor.has_more(),
+            CursorKind::Topic(cursor) => cursor.behind(&self.replica) > 0,
+            CursorKind::Pattern(cursor) => cursor.has_more(),
         }
     }
 
@@ -82,24 +82,24 @@ impl Cursor {
     /// keys.
     pub fn behind(&self) -> u64 {
         match &self.of {
-            Followed::Topic(cursor) => cursor.behind(&self.replica),
-            Followed::Pattern(cursor) => cursor.behind(&self.replica),
+            CursorKind::Topic(cursor) => cursor.behind(&self.replica),
+            CursorKind::Pattern(cursor) => cursor.behind(&self.replica),
         }
     }
 
     /// Describes the position, for logs and traces.
     pub fn place(&self) -> String {
         match &self.of {
-            Followed::Topic(cursor) => cursor.place(),
-            Followed::Pattern(cursor) => cursor.place(),
+            CursorKind::Topic(cursor) => cursor.place(),
+            CursorKind::Pattern(cursor) => cursor.place(),
         }
     }
 
     /// Returns the next records and moves past them. Returns no records at the end.
     pub(crate) async fn records(&mut self) -> Result<Vec<Committed>, FetchError> {
         match &mut self.of {
-            Followed::Topic(cursor) => cursor.records(&self.replica).await,
-            Followed::Pattern(cursor) => cursor.records(&self.replica).await,
+            CursorKind::Topic(cursor) => cursor.records(&self.replica).await,
+            CursorKind::Pattern(cursor) => cursor.records(&self.replica).await,
         }
     }
 
@@ -107,8 +107,8 @@ impl Cursor {
     /// (the newest record of each key). Such a cursor also returns `None` one time, to mark the end of the table.
     pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
-            Followed::Topic(cursor) => cursor.page(&self.replica, renderer).await,
-            Followed::Pattern(cursor) => cursor.page(&self.replica, renderer).await,
+            CursorKind::Topic(cursor) => cursor.page(&self.replica, renderer).await,
+            CursorKind::Pattern(cursor) => cursor.page(&self.replica, renderer).await,
         }
     }
 }

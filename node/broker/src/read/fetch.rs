@@ -70,7 +70,7 @@ pub(crate) enum OnDamage {
 
 /// Who reads a page.
 #[derive(Clone, Copy)]
-enum Purpose {
+enum ReadPurpose {
     Client,
     /// A delivery uses no locator. It loads and caches whole entries, because the next job is often in the same one.
     Delivery(OnDamage),
@@ -100,7 +100,7 @@ impl Replica {
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.query_for(Purpose::Client, query, max_bytes).await
+        self.query_for(ReadPurpose::Client, query, max_bytes).await
     }
 
     /// Like [`Self::query`], for a delivery. `on_damage` decides whether a read of a damaged file waits for the repair.
@@ -110,13 +110,13 @@ impl Replica {
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.query_for(Purpose::Delivery(on_damage), query, max_bytes)
+        self.query_for(ReadPurpose::Delivery(on_damage), query, max_bytes)
             .await
     }
 
     async fn query_for(
         &self,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
@@ -146,7 +146,7 @@ impl Replica {
         selection: Selection,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.read_page(topic, selection, max_bytes, Purpose::Client).await
+        self.read_page(topic, selection, max_bytes, ReadPurpose::Client).await
     }
 
     async fn read_page(
@@ -154,15 +154,15 @@ impl Replica {
         topic: &str,
         selection: Selection,
         max_bytes: usize,
-        purpose: Purpose,
+        purpose: ReadPurpose,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
         if selection.is_empty() {
             share_thread().await;
             return Ok((Vec::new(), selection));
         }
         let (index, on_damage) = match purpose {
-            Purpose::Client => (Some(self.index.clone()), OnDamage::AwaitRepair),
-            Purpose::Delivery(on_damage) => (None, on_damage),
+            ReadPurpose::Client => (Some(self.index.clone()), OnDamage::AwaitRepair),
+            ReadPurpose::Delivery(on_damage) => (None, on_damage),
         };
         let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
         page.index = index;

@@ -8,7 +8,7 @@ use crate::replica::{Replica, leader::Leader};
 const DISK_FULL: &str = "the disk is full, so this node does not get the newest messages";
 
 /// The result of one check.
-pub(crate) enum Finding {
+pub(crate) enum FreshnessCheck {
     /// This node has applied everything that was committed when the check began.
     Current,
     /// The leader works, but this node cannot keep up: `(leader, reason)`.
@@ -19,32 +19,32 @@ pub(crate) enum Finding {
 impl Replica {
     /// Checks whether this node keeps up: asks the leader for a read index, and waits briefly for this node to apply
     /// that entry.
-    pub(crate) async fn check_standing(&self) -> Finding {
+    pub(crate) async fn check_standing(&self) -> FreshnessCheck {
         if self.out_of_service().is_some() {
-            return Finding::Undecided;
+            return FreshnessCheck::Undecided;
         }
         if let Leader::Own { .. } = self.leader() {
             return match self.await_read_index().await {
-                Ok(()) => Finding::Current,
-                Err(_) => Finding::Undecided,
+                Ok(()) => FreshnessCheck::Current,
+                Err(_) => FreshnessCheck::Undecided,
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
             // A follower with a full disk cannot keep up, so it counts as behind even if it has all entries right now.
             // Such a follower accepts new records only when a retention entry follows them.
             if self.disk_space.is_left_behind_by(id) {
-                return Finding::Behind(leader, DISK_FULL);
+                return FreshnessCheck::Behind(leader, DISK_FULL);
             }
             let applied = timeout(self.timings.read_index, self.await_applied(read_index.index)).await;
             return match applied {
                 _ if self.leader() == Leader::Unknown => {
-                    Finding::Behind(leader, "this node gets nothing from the leader")
+                    FreshnessCheck::Behind(leader, "this node gets nothing from the leader")
                 }
-                Ok(()) => Finding::Current,
+                Ok(()) => FreshnessCheck::Current,
                 Err(_) if self.log.log().has_disk_space() => {
-                    Finding::Behind(leader, "this node does not have the newest messages")
+                    FreshnessCheck::Behind(leader, "this node does not have the newest messages")
                 }
-                Err(_) => Finding::Behind(leader, DISK_FULL),
+                Err(_) => FreshnessCheck::Behind(leader, DISK_FULL),
             };
         }
         let is_heard = self
@@ -52,9 +52,9 @@ impl Replica {
             .is_some_and(|silence| silence.ran < self.timings.lease());
         match self.leader() {
             Leader::Other { id, member, .. } if is_heard && !self.links.reaches(id, &member) => {
-                Finding::Behind(member, "this node cannot connect to the leader")
+                FreshnessCheck::Behind(member, "this node cannot connect to the leader")
             }
-            _ => Finding::Undecided,
+            _ => FreshnessCheck::Undecided,
         }
     }
 }

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    cursor::{Cursor, Followed, PatternCursor, TableRest, TopicCursor},
+    cursor::{Cursor, CursorKind, PatternCursor, TableRest, TopicCursor},
     fetch::{FetchError, LogPlace, may_have_expired},
     own_writes::OwnWrites,
 };
@@ -63,7 +63,7 @@ impl Replica {
             if matches!(start, SubscribeStart::Beginning | SubscribeStart::Since(_)) {
                 cursor.follow_start();
             }
-            return Ok(self.cursor(Followed::Topic(cursor)));
+            return Ok(self.cursor(CursorKind::Topic(cursor)));
         };
         let place = match start {
             SubscribeStart::New => self.newest_place(&pattern, own).await,
@@ -73,7 +73,7 @@ impl Replica {
             SubscribeStart::After(lamport) if kept => self.place_of_kept(&pattern, lamport).await,
             SubscribeStart::After(lamport) => self.place_after(&pattern, lamport).await,
         };
-        Ok(self.cursor(Followed::Pattern(PatternCursor::new(self, pattern, place?))))
+        Ok(self.cursor(CursorKind::Pattern(PatternCursor::new(self, pattern, place?))))
     }
 
     /// Returns a cursor that first delivers the topic's table (the newest record of each key), and then new records.
@@ -90,14 +90,14 @@ impl Replica {
         self.first_offset(topic, SubscribeStart::New, own).await?;
         let table = TableRest::select(self, topic, keys.as_ref(), from).await?;
         let cursor = TopicCursor::new(self, topic.to_owned(), keys, table.first).with_table(table);
-        Ok(self.cursor(Followed::Topic(cursor)))
+        Ok(self.cursor(CursorKind::Topic(cursor)))
     }
 
     /// Returns a cursor over the new records of a topic, even if this node is behind. In that case the cursor may also
     /// return older records.
     pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.first_new(topic, own).await.offset;
-        self.cursor(Followed::Topic(TopicCursor::new(
+        self.cursor(CursorKind::Topic(TopicCursor::new(
             self,
             topic.to_owned(),
             None,
@@ -105,7 +105,7 @@ impl Replica {
         )))
     }
 
-    fn cursor(self: &Arc<Self>, of: Followed) -> Cursor {
+    fn cursor(self: &Arc<Self>, of: CursorKind) -> Cursor {
         Cursor {
             replica: self.clone(),
             of,

@@ -19,7 +19,7 @@ const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct ReportedState {
     role: Role,
     term: u64,
     leader: Option<RaftId>,
@@ -34,7 +34,7 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
     let mut attentive_until = Instant::now() + ATTENTIVE;
     let mut is_running = true;
     let mut service = replica.out_of_service.subscribe();
-    let mut seen = Seen::default();
+    let mut seen = ReportedState::default();
     let mut logged: Vec<String> = Vec::new();
     loop {
         let copy = watch.copy();
@@ -74,11 +74,11 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
     }
 }
 
-fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftState<'_>) {
+fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, state: RaftState<'_>) {
     let leader = state
         .leader()
         .filter(|_| state.is_leader() || replica.hears_leader());
-    let now = Seen {
+    let now = ReportedState {
         role: state.role(),
         term: state.term(),
         leader,
@@ -116,7 +116,7 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
     *seen = now;
 }
 
-fn report_role(replica: &Replica, board: &StatusBoard, seen: &Seen, now: &Seen, voters: usize) {
+fn report_role(replica: &Replica, board: &StatusBoard, seen: &ReportedState, now: &ReportedState, voters: usize) {
     let (names, term) = (&board.names, now.term);
     let say = |role: Role, text: String| {
         tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");

@@ -17,14 +17,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_FLUSHES: u64 = 8;
 
 /// A warning that a measured duration is too long for this node's configured timings.
-pub struct Misfit {
+pub struct TimingWarning {
     /// The text of the warning. It contains no numbers, so that it stays the same while the measurements change.
     pub warning: String,
     /// The detail that the log line adds to `warning`: the measured value, or the consequence.
     measured: String,
 }
 
-impl Misfit {
+impl TimingWarning {
     fn slow(what: &str, measured: String, timings: &Timings) -> Self {
         let for_what = match timings.network {
             NetworkKind::Lan => "for `network: lan`; set `network: wan` in cluster.yaml on every machine",
@@ -45,7 +45,7 @@ fn word(network: NetworkKind) -> &'static str {
 }
 
 /// Returns a warning if other nodes have a different `network` setting, and so different timeouts.
-fn other_words(replica: &Replica) -> Option<Misfit> {
+fn other_words(replica: &Replica) -> Option<TimingWarning> {
     let own = replica.timings.network;
     let mut members: Vec<Member> = replica
         .raft
@@ -57,7 +57,7 @@ fn other_words(replica: &Replica) -> Option<Misfit> {
         (network != own).then_some((member.name.as_str(), network))
     });
     let (names, networks): (Vec<&str>, Vec<NetworkKind>) = other.unzip();
-    Some(Misfit {
+    Some(TimingWarning {
         warning: format!(
             "this node was started with `network: {}`, but {} with `network: {}`; stop all nodes and use the same word in \
              every cluster.yaml",
@@ -71,13 +71,13 @@ fn other_words(replica: &Replica) -> Option<Misfit> {
 
 /// Returns a warning for each problem with this node's timeouts: its flushes are too slow, a voter answers too slowly,
 /// or other nodes have a different `network` setting.
-pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
+pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarning> {
     let timings = replica.timings;
-    let mut found: Vec<Misfit> = other_words(replica).into_iter().collect();
+    let mut found: Vec<TimingWarning> = other_words(replica).into_iter().collect();
     let flush = Duration::from_micros(flushes.fsync_p50_us);
     if flushes.fsync_count >= MIN_FLUSHES && timings.is_slow(flush) {
         let measured = format!("half of its flushes take {} ms or more", flush.as_millis());
-        found.push(Misfit::slow("this node's disk is", measured, timings));
+        found.push(TimingWarning::slow("this node's disk is", measured, timings));
     }
     // A follower does not judge round-trip times. It sends no heartbeats, so its measurements are outdated.
     if matches!(replica.followed(), Leader::Other { .. }) {
@@ -95,7 +95,7 @@ pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
         };
         if timings.is_far(round_trip) {
             let measured = format!("most of them take {} ms or more", round_trip.as_millis());
-            found.push(Misfit::slow(
+            found.push(TimingWarning::slow(
                 &format!("the answers of {} are", member.name),
                 measured,
                 timings,
@@ -110,7 +110,7 @@ pub async fn run(replica: Arc<Replica>) {
     let mut logged = BTreeSet::new();
     loop {
         replica.await_period(CHECK_INTERVAL).await;
-        for Misfit { warning, measured } in misfits(&replica, &replica.log.log().stats()) {
+        for TimingWarning { warning, measured } in misfits(&replica, &replica.log.log().stats()) {
             if logged.insert(warning.clone()) {
                 tracing::warn!(target: "node", "{warning} ({measured})");
             }

@@ -45,12 +45,12 @@ use crate::{
         slowness,
     },
     rpc::{
-        link::{Link, Local},
+        link::{Link, LocalNode},
         links::Links,
         names::Names,
     },
     upkeep::{
-        disk_space::{self, Measured},
+        disk_space::{self, DiskMeasurement},
         schedules::CheckedExpressions,
     },
 };
@@ -63,14 +63,14 @@ pub(crate) struct StatusBoard {
     /// The current text of each temporary warning, by the warning's name. `None` means that the warning is not shown.
     pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
     pub checked_expressions: CheckedExpressions,
-    pub disk: Mutex<Measured>,
+    pub disk: Mutex<DiskMeasurement>,
     pub faults: Option<Faults>,
     /// The address of the node's NATS port.
     pub nats: Mutex<Option<String>>,
     /// Whether the node is about to stop.
     pub is_lame_duck: std::sync::atomic::AtomicBool,
     pub configured: Vec<Member>,
-    pub local: Arc<Local>,
+    pub local: Arc<LocalNode>,
     pub links: Arc<Links>,
     pub names: Arc<Names>,
     pub replica: ReplicaCell,

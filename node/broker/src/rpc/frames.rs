@@ -8,10 +8,10 @@ use wiber_protocol::{
     rpc::{FRAMES, ForwardReply, Header, Hello, Request, Response},
 };
 
-use super::link::Local;
+use super::link::LocalNode;
 use crate::observe::trace::{Trace, record_lamports};
 
-impl Local {
+impl LocalNode {
     /// Returns what this node says about itself on a new connection.
     pub(crate) fn hello(&self) -> Hello {
         let (cluster, raft_id) = self.identity.ids();

@@ -56,7 +56,7 @@ const RTT_SAMPLES: usize = 16;
 const RTT_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// The parts of this node that its outgoing connections use.
-pub(crate) struct Local {
+pub(crate) struct LocalNode {
     /// The name and the address under which other nodes know this node.
     pub member: Member,
     /// A random number that identifies this process. It reveals two processes with the same Raft id, see
@@ -204,7 +204,7 @@ impl fmt::Debug for Link {
 impl Link {
     pub(super) fn start(
         member: Member,
-        local: Arc<Local>,
+        local: Arc<LocalNode>,
         transport: Arc<dyn Transport>,
         addresses: Arc<Addresses>,
         stop: CancellationToken,

@@ -8,14 +8,14 @@ use wiber_protocol::{ids::RaftId, membership::Member, rpc::Hello};
 
 use super::{
     addresses::Addresses,
-    link::{Link, Local},
+    link::{Link, LocalNode},
 };
 use crate::platform::transport::Transport;
 
 /// The links of this node, one for each name. Their number stays small, because names come only from the configuration
 /// and the membership.
 pub(crate) struct Links {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     pub transport: Arc<dyn Transport>,
     stop: CancellationToken,
     pub addresses: Arc<Addresses>,
@@ -24,7 +24,7 @@ pub(crate) struct Links {
 
 impl Links {
     pub(crate) fn new(
-        local: Arc<Local>,
+        local: Arc<LocalNode>,
         transport: Arc<dyn Transport>,
         stop: CancellationToken,
         addresses: Arc<Addresses>,
@@ -153,7 +153,7 @@ pub(crate) mod tests {
             log_started: false,
             continued_log: None,
         };
-        let local = Local {
+        let local = LocalNode {
             member: at("n1"),
             run: 1,
             max_format: wiber_protocol::rpc::MaxFormat::own(None),

@@ -133,7 +133,7 @@ impl Session {
 }
 
 /// What the state knows of a conversation at one moment.
-struct Extent {
+struct ConversationExtent {
     origin: u64,
     log_start_offset: u64,
     high_watermark: u64,
@@ -143,7 +143,7 @@ struct Extent {
     markers: [Option<u64>; 2],
 }
 
-impl Extent {
+impl ConversationExtent {
     fn of(state: &State, name: &str) -> Option<Self> {
         let (topic, markers) = (state.topics.existing(name)?, state.topics.get(MARKERS_TOPIC));
         Some(Self {
@@ -185,7 +185,7 @@ impl Extent {
 
 async fn describe(replica: &Replica, topic: &str, person: &str) -> Result<Option<Conversation>, FetchError> {
     let (Some(people), Some((extent, read))) =
-        (people_of(topic), Extent::with_markers(replica, topic).await?)
+        (people_of(topic), ConversationExtent::with_markers(replica, topic).await?)
     else {
         return Ok(None);
     };

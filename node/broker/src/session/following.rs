@@ -11,7 +11,7 @@ use crate::{
     delivery::released_results::ResultFeed,
     platform::pauses::share_thread,
     read::{
-        cursor::{Cursor, Next, Page},
+        cursor::{Cursor, NextRead, Page},
         render::Renderer,
     },
 };
@@ -111,7 +111,7 @@ impl Following {
     ) -> Result<Option<Page>, ReadError> {
         share_thread().await;
         let _room = account.room_for_page().await;
-        let is_live = !matches!(self.cursor.next(), Next::Table { .. });
+        let is_live = !matches!(self.cursor.next(), NextRead::Table { .. });
         let mut page = self.cursor.page(renderer).await?;
         if let Some(results) = self.results.as_mut().filter(|_| is_live && page.is_none()) {
             page = Page::of(Box::pin(results.next()).await?.as_slice(), renderer);

@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// A membership in a group. Dropping it leaves the group.
-pub struct Membership(Side);
+pub struct Membership(MembershipKind);
 
-enum Side {
+enum MembershipKind {
     Member(delivery::Membership),
     /// A membership that the leader's coordinator manages. Used before log format 3.
     Coordinated(delivery::compat::Membership),
@@ -38,7 +38,7 @@ enum Side {
 impl Membership {
     /// Stops assigning new records to this member. Returns `false` if the log format is too old for that.
     pub fn drain(&self) -> bool {
-        let Side::Member(membership) = &self.0 else {
+        let MembershipKind::Member(membership) = &self.0 else {
             return false;
         };
         membership.drain();
@@ -48,7 +48,7 @@ impl Membership {
     /// Makes this node keep extending the deadline of each of the member's records, for at most `longest` per record.
     /// Returns `false` if the log format is too old for that.
     pub fn hold(&mut self, longest: Duration) -> bool {
-        let Side::Member(membership) = &mut self.0 else {
+        let MembershipKind::Member(membership) = &mut self.0 else {
             return false;
         };
         membership.hold(longest);
@@ -57,7 +57,7 @@ impl Membership {
 
     /// Notes a sign of life of the member's client.
     pub fn note_ping(&self) {
-        if let Side::Member(membership) = &self.0 {
+        if let MembershipKind::Member(membership) = &self.0 {
             membership.note_ping();
         }
     }
@@ -65,7 +65,7 @@ impl Membership {
     /// Notes that the worker has received all records that were sent so far. Returns whether this node extends their
     /// deadlines on the worker's behalf.
     pub fn note_taken(&self) -> bool {
-        matches!(&self.0, Side::Member(membership) if membership.note_taken())
+        matches!(&self.0, MembershipKind::Member(membership) if membership.note_taken())
     }
 
     /// Stops further deliveries to the member, and gives the group back the records that were delivered after the
@@ -73,14 +73,14 @@ impl Membership {
     /// `false` if the log format is too old, or if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
-            Side::Member(membership) => membership.stop(after),
-            Side::Coordinated(_) => false,
+            MembershipKind::Member(membership) => membership.stop(after),
+            MembershipKind::Coordinated(_) => false,
         }
     }
 
     /// Leaves the group, but the worker keeps its records until their deadlines. That needs log format 3.
     pub fn detach(self) {
-        if let Side::Member(membership) = self.0 {
+        if let MembershipKind::Member(membership) = self.0 {
             membership.detach();
         }
     }
@@ -88,8 +88,8 @@ impl Membership {
     /// Gives back a record by its offset. Returns `false` if the member does not hold it.
     pub async fn nack(&mut self, offset: u64) -> bool {
         match &mut self.0 {
-            Side::Member(membership) => membership.nack(offset),
-            Side::Coordinated(membership) => membership.nack(offset).await,
+            MembershipKind::Member(membership) => membership.nack(offset),
+            MembershipKind::Coordinated(membership) => membership.nack(offset).await,
         }
     }
 }
@@ -258,9 +258,9 @@ impl Session {
             });
         }
         let (side, source) = match joined? {
-            Joined::Member(membership, feed) => (Side::Member(membership), feed::Source::Member(feed)),
+            Joined::Member(membership, feed) => (MembershipKind::Member(membership), feed::Source::Member(feed)),
             Joined::Coordinated(membership, handle) => (
-                Side::Coordinated(membership),
+                MembershipKind::Coordinated(membership),
                 feed::Source::Coordinated(compat::Assignments::new(replica, handle)),
             ),
         };

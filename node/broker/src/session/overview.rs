@@ -27,7 +27,7 @@ const STEP: usize = 512;
 const PAGE_NAMES: usize = 32;
 
 /// `(group, holder's token, number of running jobs)` for each holder to list.
-type Seats = Vec<(Key, u64, u64)>;
+type ListedHolders = Vec<(Key, u64, u64)>;
 
 impl Session {
     /// Lists the workers of the queues that are visible to the user. A worker's running jobs are listed only if the
@@ -81,8 +81,8 @@ impl Session {
     }
 
     /// Returns `(matching holders, number of holders omitted)`. The limit is [`MAX_LISTED_WORKERS`].
-    async fn seats(&self, replica: &Replica, queue: Option<&str>, name: Option<&str>) -> (Seats, u64) {
-        let (mut seats, mut left_out) = (Seats::new(), 0);
+    async fn seats(&self, replica: &Replica, queue: Option<&str>, name: Option<&str>) -> (ListedHolders, u64) {
+        let (mut seats, mut left_out) = (ListedHolders::new(), 0);
         let mut next = Some(Key::queue(queue.unwrap_or_default()));
         while let Some(first) = next.take() {
             share_thread().await;

@@ -21,7 +21,7 @@ use crate::{
     broker::Route,
     budget::output::Account,
     delivery::{
-        records::Detail,
+        records::DetailLevel,
         waits::{Wait, WaitError, Waits},
     },
     refusal::{AccessError, GroupRefusal},
@@ -122,10 +122,10 @@ impl Session {
         }
         let _room = account.room_for_answer(0).await;
         let loaded = replica
-            .load_jobs(queue, Vec::from_iter(view), Detail::Whole)
+            .load_jobs(queue, Vec::from_iter(view), DetailLevel::Whole)
             .await?
             .pop();
-        let record = loaded.map(|job| job.into_record(Detail::Whole));
+        let record = loaded.map(|job| job.into_record(DetailLevel::Whole));
         Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
     }
 
@@ -145,7 +145,7 @@ impl Session {
         };
         // A job from before log format 5 has its id only in its message.
         if view.record.id.is_empty() {
-            let loaded = replica.load_jobs(queue, vec![view.clone()], Detail::End).await?;
+            let loaded = replica.load_jobs(queue, vec![view.clone()], DetailLevel::End).await?;
             view = loaded.into_iter().next().map_or(view, |job| job.view);
         }
         replica.add_facts(&mut view, None);
@@ -443,7 +443,7 @@ impl JobWaits {
             self.waits.changed().await;
             let _room = account.room_for_page().await;
             for (tag, job) in self.waits.take_ended().await? {
-                JobReply::Ended(tag, job.map(|job| job.into_record(Detail::End).into())).write(&mut lines);
+                JobReply::Ended(tag, job.map(|job| job.into_record(DetailLevel::End).into())).write(&mut lines);
             }
         }
         Ok(lines)

@@ -20,7 +20,7 @@ use super::{Session, writing::step_record};
 use crate::{
     broker::Route,
     budget::output::Account,
-    delivery::{letter::header, records::Detail},
+    delivery::{letter::header, records::DetailLevel},
     read::fetch::FetchError,
     refusal::{AccessError, GroupRefusal},
     replica::Replica,
@@ -163,9 +163,9 @@ impl Session {
                     lacks_result(child, FORBIDDEN);
                 }
             }
-            let loaded = replica.load_jobs(&queue, views, Detail::End).await?;
+            let loaded = replica.load_jobs(&queue, views, DetailLevel::End).await?;
             for (child, job) in shown.into_iter().zip(loaded) {
-                complete(child, job.into_record(Detail::End));
+                complete(child, job.into_record(DetailLevel::End));
             }
         }
         Ok(Some(page))

@@ -30,7 +30,7 @@ pub use self::{
     messages::{Allowed, AllowedPattern, Denied, Inbox, Message},
     node::NatsNode,
     publisher::{Answer, Batch, Publisher, Submitted},
-    standing::Standing,
+    standing::NodeFreshness,
 };
 use super::Session;
 use crate::{

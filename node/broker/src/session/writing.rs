@@ -24,7 +24,7 @@ use wiber_telemetry::audit::{Entry, Outcome};
 pub(super) use self::steps::step_record;
 pub use self::{
     jobs::JobResult,
-    named::{Named, Request},
+    named::{RecordNames, Request},
     steps::StepWrite,
     submitted::Submitted,
 };
@@ -329,7 +329,7 @@ impl Writer {
             std::mem::take(&mut self.records),
             std::mem::take(&mut self.audited),
         );
-        let (named, is_followed) = (Named::of(&records), broker.trace().follow_submission());
+        let (named, is_followed) = (RecordNames::of(&records), broker.trace().follow_submission());
         let write = Write {
             records,
             memory,

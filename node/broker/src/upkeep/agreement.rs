@@ -18,7 +18,7 @@ use wiber_state::mutant::{self, Mutant};
 use crate::{
     agreement::{
         Agreement, Comparison,
-        rule::{Agreed, Poll, Voice},
+        rule::{Agreed, VoterConfigs, MemberConfig},
     },
     replica::{Replica, leader::Leader},
 };
@@ -132,9 +132,9 @@ impl Replica {
             self.raft.state(|state| state.membership()),
         );
         let voices = self.agreement().voices(&membership, self.own);
-        let voice = |id| voices.get(id).cloned().unwrap_or(Voice::Silent);
+        let voice = |id| voices.get(id).cloned().unwrap_or(MemberConfig::Silent);
         let sets = membership.voter_sets.iter();
-        let mut sets: Vec<Vec<Voice>> = sets.map(|set| set.iter().map(voice).collect()).collect();
+        let mut sets: Vec<Vec<MemberConfig>> = sets.map(|set| set.iter().map(voice).collect()).collect();
         // After a restore, the first node is the only voter. Its `cluster.yaml` alone must not decide the retention and
         // limits, because other nodes are about to join.
         let identity = &self.log_format.local.identity;
@@ -159,12 +159,12 @@ impl Replica {
             let with_absent = voters
                 .iter()
                 .cloned()
-                .chain(absent.map(|_| Voice::Silent))
+                .chain(absent.map(|_| MemberConfig::Silent))
                 .collect();
             sets.push(with_absent);
         }
         if mutant::is_broken(Mutant::RetentionOfOwnFile) {
-            sets = vec![vec![Voice::Says(own.clone())]];
+            sets = vec![vec![MemberConfig::Says(own.clone())]];
         }
         let (policy, limits, max_ended_jobs) = {
             let state = self.state.read();
@@ -174,7 +174,7 @@ impl Replica {
             }
             (policy, state.cluster_limits(), state.max_ended_jobs())
         };
-        let poll = Poll {
+        let poll = VoterConfigs {
             sets,
             own: &own,
             counts_older: self.started.elapsed() >= UPGRADE_TIME,

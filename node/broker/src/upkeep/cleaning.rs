@@ -16,19 +16,19 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
-use wiber_state::{Survey, Usage};
+use wiber_state::{UsageSurvey, Usage};
 
 use super::disk_space::members::{self, Pressure};
 use crate::{
     platform::runtime,
     raft::{Decision, Proposal},
     replica::{Replica, leader::Leader},
-    write::disk_space::Purpose,
+    write::disk_space::WritePurpose,
 };
 
 pub use self::erasure::{Cancelled, EraseError};
 pub(crate) use self::{
-    copy::Round,
+    copy::CleaningRound,
     plan::{Plan, decide},
 };
 
@@ -60,7 +60,7 @@ enum Interrupted {
 /// The facts that a survey's result depends on. A survey visits every topic, so it is repeated only when one of these
 /// facts changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Situation {
+struct SurveyInputs {
     segments: usize,
     expired: Option<u64>,
     unerased: Option<u64>,
@@ -72,7 +72,7 @@ struct Situation {
     unsealed: Option<u64>,
 }
 
-impl Situation {
+impl SurveyInputs {
     /// Collects the current facts from `replica`. Returns `None` if there is certainly nothing to clean.
     fn of(replica: &Replica) -> Option<Self> {
         let (pressure, unerased) = (members::pressure(replica), replica.unerased());
@@ -110,7 +110,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             replica.cleaner.obstacle.lock().take();
             continue;
         };
-        let Some(situation) = Situation::of(&replica).filter(|now| Some(*now) != clean_in) else {
+        let Some(situation) = SurveyInputs::of(&replica).filter(|now| Some(*now) != clean_in) else {
             replica.cleaner.obstacle.lock().take();
             continue;
         };
@@ -143,7 +143,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     loop {
         let began = Instant::now();
         let (unerased, pressure) = (replica.unerased(), members::pressure(replica));
-        let mut survey = Survey::new(&replica.state.read());
+        let mut survey = UsageSurvey::new(&replica.state.read());
         while survey.step(&replica.state.read()) {
             tokio::task::yield_now().await;
         }
@@ -271,11 +271,11 @@ async fn await_deletion(replica: &Replica) {
 }
 
 async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Interrupted> {
-    let mut round = Round::new(replica.live_reader(), last_index);
+    let mut round = CleaningRound::new(replica.live_reader(), last_index);
     let (mut records, mut has_copied) = (0, false);
     let is_urgent = replica.unerased().is_some() || members::pressure(replica).is_high;
     loop {
-        if replica.disk_space.budget(Purpose::Copies) == 0 {
+        if replica.disk_space.budget(WritePurpose::Copies) == 0 {
             return Err(Interrupted::NoRoom(1));
         }
         let began = Instant::now();

@@ -21,7 +21,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-pub(crate) use self::warning::{Measured, sentence};
+pub(crate) use self::warning::{DiskMeasurement, sentence};
 use crate::{
     platform::runtime,
     replica::{Replica, leader::Leader},

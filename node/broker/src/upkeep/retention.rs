@@ -10,7 +10,7 @@ use wiber_state::Age;
 
 use crate::{
     replica::{Replica, leader::Leader},
-    write::disk_space::Purpose,
+    write::disk_space::WritePurpose,
 };
 
 /// How often the leader checks whether records must be deleted.
@@ -54,7 +54,7 @@ async fn free_done_jobs(replica: &Replica) {
     };
     if are_kept
         && space.is_full()
-        && space.budget(Purpose::Expiry) > 0
+        && space.budget(WritePurpose::Expiry) > 0
         && let Err(error) = replica.raft.write(Upkeep::FreeDone.into()).await
     {
         tracing::debug!(target: "storage", "cannot commit the early deletion of done jobs; the leader tries again in a second: {error}");

@@ -30,7 +30,7 @@ use crate::{
     replica::{Replica, leader::Leader},
     write::{
         BATCH_BYTES, Stamper,
-        disk_space::{Purpose, RECORD_BYTES},
+        disk_space::{WritePurpose, RECORD_BYTES},
         purpose,
     },
 };
@@ -113,7 +113,7 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
         releases(replica, clock_ms, cluster_us),
         needs_tick(replica, clock_ms),
     );
-    let has_space = replica.disk_space.budget(Purpose::Expiry) > 0;
+    let has_space = replica.disk_space.budget(WritePurpose::Expiry) > 0;
     let aging = replica
         .state
         .read()
@@ -181,7 +181,7 @@ fn has_jobs(state: &State) -> bool {
 /// Returns whether any queue has open jobs and the disk reserve has enough space to process jobs. If so, the leader
 /// keeps writing ticks even on a full disk.
 fn works_off_queues(replica: &Replica) -> bool {
-    replica.disk_space.budget(Purpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
+    replica.disk_space.budget(WritePurpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
 }
 
 fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
@@ -226,12 +226,12 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
     drop(state);
     let purpose = work_ms.map(|due_ms| {
         if due_ms <= clock_ms {
-            Purpose::Consuming
+            WritePurpose::Consuming
         } else {
-            Purpose::Retrying
+            WritePurpose::Retrying
         }
     });
-    (expires && space.budget(Purpose::Expiry) > 0)
+    (expires && space.budget(WritePurpose::Expiry) > 0)
         || purpose.is_some_and(|purpose| space.admits(purpose, RECORD_BYTES))
 }
 

@@ -23,7 +23,7 @@ const COMPARED_RECORDS: usize = 32;
 /// request was never appended.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
-struct Advance {
+struct AdvanceRequest {
     record: Record,
     key: Key,
     definition: Arc<ConsumerDefinition>,
@@ -35,9 +35,9 @@ struct Advance {
 
 /// The waiting advance requests, keyed by their `receiver` id.
 #[derive(Default)]
-pub(crate) struct Advances(Mutex<BTreeMap<u64, Advance>>);
+pub(crate) struct AdvanceRequests(Mutex<BTreeMap<u64, AdvanceRequest>>);
 
-impl Advances {
+impl AdvanceRequests {
     /// Stores the advance request in `record`, so that a later batch of the Raft term `term` can include it. Returns
     /// false if the request is refused.
     pub(crate) fn keep(
@@ -61,7 +61,7 @@ impl Advances {
         let definition = consumer.definition.clone();
         all.insert(
             receiver,
-            Advance {
+            AdvanceRequest {
                 record,
                 key,
                 definition,

@@ -18,7 +18,7 @@ use crate::{
     observe::{counters::Counters, trace::Trace},
     raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
     write::{
-        advances::Advances,
+        advances::AdvanceRequests,
         disk_space::{DiskSpace, RECORD_BYTES},
         log_format::{LogFormat, NewTopics},
         purpose,
@@ -33,7 +33,7 @@ pub(super) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct Batcher {
     pub raft: Raft,
     pub log: Log,
-    pub advances: Arc<Advances>,
+    pub advances: Arc<AdvanceRequests>,
     pub disk_space: Arc<DiskSpace>,
     pub log_format: Arc<LogFormat>,
     pub clock: Arc<LeaderClock>,
@@ -45,13 +45,13 @@ pub(crate) struct Batcher {
 
 /// Takes submissions in turn from the leader's two queues: one from its own clients and one from followers. So neither
 /// queue can block the other.
-struct Intake {
+struct SubmissionQueues {
     own: mpsc::Receiver<Submission>,
     of_followers: mpsc::Receiver<Submission>,
     followers_first: bool,
 }
 
-impl Intake {
+impl SubmissionQueues {
     /// Returns the next submission if one is waiting.
     fn waiting(&mut self) -> Option<Submission> {
         self.followers_first = !self.followers_first;
@@ -105,7 +105,7 @@ impl Batcher {
     }
 
     pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {
-        let mut intake = Intake {
+        let mut intake = SubmissionQueues {
             own,
             of_followers,
             followers_first: false,
@@ -245,7 +245,7 @@ mod tests {
     fn submissions_are_taken_from_both_queues_in_turn() {
         let (own, own_queue) = mpsc::channel(8);
         let (of_followers, followers_queue) = mpsc::channel(8);
-        let mut intake = Intake {
+        let mut intake = SubmissionQueues {
             own: own_queue,
             of_followers: followers_queue,
             followers_first: false,

@@ -11,7 +11,7 @@ use wiber_protocol::{
 use super::{
     PendingBatch, PublishResult,
     batcher::{Batcher, LEASE_CHECK_INTERVAL},
-    log_format::{Cause, Demand, LogFormat, NewTopics, Switch},
+    log_format::{Cause, FormatRequirement, LogFormat, NewTopics, Switch},
 };
 use crate::raft::Proposal;
 
@@ -83,9 +83,9 @@ impl Batcher {
             1 => {
                 let demand = new_topics.demand(&batch.records, &format.state.read().topics);
                 match demand {
-                    Demand::None => (format.standing_demand(), false),
-                    Demand::Preferred(cause) => ((2, cause), false),
-                    Demand::Required(cause) => ((2, cause), true),
+                    FormatRequirement::None => (format.standing_demand(), false),
+                    FormatRequirement::Preferred(cause) => ((2, cause), false),
+                    FormatRequirement::Required(cause) => ((2, cause), true),
                 }
             }
             2 => {

@@ -45,7 +45,7 @@ const RECOVERY_TIME: Duration = Duration::from_mins(10);
 /// The purpose for which a write uses the reserved disk space. The variants go from least to most urgent. A write must
 /// leave space for all more urgent purposes. [`super::purpose`] determines the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Purpose {
+pub(crate) enum WritePurpose {
     /// Storing a job's large result. A job can end without its result, so this write must leave enough space to end all
     /// other jobs.
     LargeResult,
@@ -63,7 +63,7 @@ pub(crate) enum Purpose {
     Replication,
 }
 
-impl Purpose {
+impl WritePurpose {
     /// Returns how much of the log's fixed reserve this purpose must leave unused, in units of 1/32.
     fn kept_parts(self) -> u64 {
         match self {
@@ -135,11 +135,11 @@ impl DiskSpace {
 
     /// Returns whether this leader must refuse new records.
     pub(crate) fn is_full(&self) -> bool {
-        self.spare_bytes(Purpose::Replication) < UNLIMITED
+        self.spare_bytes(WritePurpose::Replication) < UNLIMITED
     }
 
     /// Returns how many bytes may still be appended for `purpose`.
-    pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
+    pub(crate) fn budget(&self, purpose: WritePurpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
         // Keep enough space for one whole step of cleaning. A step whose cut falls in the middle of a log file frees no
@@ -148,22 +148,22 @@ impl DiskSpace {
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
-            Purpose::LargeResult => step_bytes + extra_bytes,
+            WritePurpose::LargeResult => step_bytes + extra_bytes,
             // `Consuming` normally leaves enough space for one step of cleaning. If such a step no longer fits anyway,
             // `Consuming` may use that space, because finishing jobs is then the only way to make progress.
-            Purpose::Consuming if lacks_step => 0,
-            Purpose::Storing | Purpose::Retrying | Purpose::Consuming => step_bytes,
-            Purpose::Copies if self.budget(Purpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
-            Purpose::Expiry | Purpose::Copies | Purpose::TopicChange | Purpose::Replication => 0,
+            WritePurpose::Consuming if lacks_step => 0,
+            WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
+            WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
+            WritePurpose::Expiry | WritePurpose::Copies | WritePurpose::TopicChange | WritePurpose::Replication => 0,
         };
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
     }
 
     /// Returns whether `bytes` may be appended for `purpose`. If not, and the write is for processing a queue's jobs,
     /// marks the queues as starved.
-    pub(crate) fn admits(&self, purpose: Purpose, bytes: u64) -> bool {
+    pub(crate) fn admits(&self, purpose: WritePurpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
-        if !fits && purpose <= Purpose::Consuming {
+        if !fits && purpose <= WritePurpose::Consuming {
             self.note_starved();
         }
         fits
@@ -251,7 +251,7 @@ impl DiskSpace {
     /// Returns 0 unless `leader` has permitted it to spend the reserve.
     pub(crate) fn budget_of(&self, leader: RaftId) -> u64 {
         if self.is_refusing(leader) {
-            self.budget(Purpose::Replication)
+            self.budget(WritePurpose::Replication)
         } else {
             0
         }
@@ -279,7 +279,7 @@ impl DiskSpace {
     pub(crate) fn report(&self) -> DiskReport {
         let reserved = self.log.reserved();
         let measured = DiskReport {
-            spare_bytes: self.own_spare_bytes(Purpose::Copies),
+            spare_bytes: self.own_spare_bytes(WritePurpose::Copies),
             log_bytes: self.log.file_bytes(),
             capacity_bytes: self
                 .usable_bytes
@@ -291,21 +291,21 @@ impl DiskSpace {
         within_quota(measured, self.log.reserve_bytes())
     }
 
-    fn spare_bytes(&self, purpose: Purpose) -> u64 {
+    fn spare_bytes(&self, purpose: WritePurpose) -> u64 {
         self.own_spare_bytes(purpose).min(*self.of_majority.lock())
     }
 
     /// Returns how many bytes this node's disk has left for `purpose`. The bytes set aside for the next snapshot
     /// (`promised_bytes`) are included only for topic changes, such as deletions, and for replication.
-    fn own_spare_bytes(&self, purpose: Purpose) -> u64 {
+    fn own_spare_bytes(&self, purpose: WritePurpose) -> u64 {
         if self.log.has_disk_space() {
             return UNLIMITED;
         }
         let all = self.log.spare_bytes().saturating_sub(self.log.unflushed_bytes());
-        if purpose > Purpose::Copies {
+        if purpose > WritePurpose::Copies {
             return all;
         }
-        let for_deletions = self.log.reserve_bytes() / 32 * Purpose::Copies.kept_parts();
+        let for_deletions = self.log.reserve_bytes() / 32 * WritePurpose::Copies.kept_parts();
         all.saturating_sub(self.promised_bytes.load(Relaxed))
             .max(all.min(for_deletions))
     }

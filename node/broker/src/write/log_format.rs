@@ -1,7 +1,7 @@
 //! Switches the log to a newer format.
 //!
 //! Older versions cannot read a newer format, and a switch cannot be undone. So a cluster that has stored data switches
-//! only on request, or when a batch uses a feature of a newer format ([`Demand`]). For a batch, the log switches to the
+//! only on request, or when a batch uses a feature of a newer format ([`FormatRequirement`]). For a batch, the log switches to the
 //! oldest format that has the feature.
 //!
 //! Every member must first report that it accepts the format. A member accepts a format if its version supports the
@@ -21,13 +21,13 @@ use wiber_protocol::{
 };
 use wiber_storage::Log;
 
-pub(crate) use self::demand::{Cause, Demand, NewTopics};
+pub(crate) use self::demand::{Cause, FormatRequirement, NewTopics};
 use wiber_protocol::job::JOBS_FORMAT;
 use wiber_state::State;
 
 use crate::{
     raft::{Decision, Raft},
-    rpc::link::Local,
+    rpc::link::LocalNode,
     timings::COMMIT_TIMEOUT,
 };
 
@@ -36,7 +36,7 @@ pub(crate) struct LogFormat {
     pub(crate) raft: Raft,
     pub(crate) log: Log,
     pub(crate) state: Arc<RwLock<State>>,
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
     /// The initial log format of a new cluster. A log that has no records yet switches to it automatically.
     pub(crate) first: u32,
     /// Held during a switch of the log format, and while a learner is added. Otherwise a node that cannot read the new
@@ -56,7 +56,7 @@ pub(crate) enum Switch {
 
 /// The member that prevents a switch, and what to do.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub(crate) enum BlockingMember {
     #[error("{0} runs with {PIN_VARIABLE}={1}: restart it without this variable")]
     Pinned(String, u32),
     #[error("{0} runs an older version: upgrade it")]
@@ -65,7 +65,7 @@ pub(crate) enum Obstacle {
     Unknown(String),
 }
 
-impl Obstacle {
+impl BlockingMember {
     fn of(name: &str, max: Option<MaxFormat>, format: u32) -> Option<Self> {
         match max {
             Some(max) if max.format >= format => None,
@@ -109,8 +109,8 @@ impl LogFormat {
         let mut format = self.first;
         while let Some(obstacle) = self.obstacle(format).filter(|_| format > 1) {
             format = match obstacle {
-                Obstacle::Pinned(_, pin) => pin,
-                Obstacle::Older(_) if format > 3 => format - 1,
+                BlockingMember::Pinned(_, pin) => pin,
+                BlockingMember::Older(_) if format > 3 => format - 1,
                 _ => 1,
             };
         }
@@ -132,7 +132,7 @@ impl LogFormat {
     }
 
     /// Returns which member prevents the switch to `format`.
-    pub(crate) fn obstacle(&self, format: u32) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self, format: u32) -> Option<BlockingMember> {
         let own = self.local.identity.raft_id();
         self.raft.state(|state| {
             state.members().find_map(|(id, member)| {
@@ -141,7 +141,7 @@ impl LogFormat {
                 } else {
                     self.local.peer_formats.of(id)
                 };
-                Obstacle::of(&member.name, max, format)
+                BlockingMember::of(&member.name, max, format)
             })
         })
     }
@@ -180,8 +180,8 @@ impl LogFormat {
         // Take the format from the log files, because their version rises before the state has applied the switch.
         let format = self.log.version();
         let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
-        Some(match Obstacle::of(name, Some(max), format)? {
-            pin @ Obstacle::Pinned(..) => format!("this cluster uses log format {format}, but {pin}"),
+        Some(match BlockingMember::of(name, Some(max), format)? {
+            pin @ BlockingMember::Pinned(..) => format!("this cluster uses log format {format}, but {pin}"),
             _ => format!(
                 "this cluster uses log format {format}, which the version of {name} cannot read; upgrade {name}"
             ),

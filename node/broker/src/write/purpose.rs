@@ -1,4 +1,4 @@
-//! Decides which records a full disk accepts. Only a record that has a [`Purpose`] may use the reserve.
+//! Decides which records a full disk accepts. Only a record that has a [`WritePurpose`] may use the reserve.
 //!
 //! A record has a purpose if it deletes something, or if it helps to work off a *queue*. Here that means any topic that
 //! deletes records once its consumers are done with them. The `match` expressions list every operation, so a new
@@ -18,12 +18,12 @@ use wiber_protocol::{
 use wiber_state::{Command, State};
 
 use super::{
-    disk_space::Purpose::{self, Consuming, Expiry, LargeResult, Retrying, Storing, TopicChange},
+    disk_space::WritePurpose::{self, Consuming, Expiry, LargeResult, Retrying, Storing, TopicChange},
     results,
 };
 
 /// Returns the least urgent purpose of `records`, or `None` if one of them must wait for free space.
-pub(super) fn of_records(state: &State, records: &[Record]) -> Option<Purpose> {
+pub(super) fn of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
     let mut least = TopicChange;
     for atomic in atomic_batches(records) {
         for record in atomic {
@@ -38,7 +38,7 @@ fn atomic_batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
 }
 
 /// Returns the purpose of one record. `first` is the first record of the atomic batch that contains `record`.
-fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> {
+fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurpose> {
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
     match Command::of(record) {
@@ -118,12 +118,12 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
 /// Returns the purpose of delivering delayed messages. In any topic, a delivery may use the reserve, because the
 /// delivered copy replaces its original. Returns `None` before log format 4, where cleaning could free the original
 /// only by copying the whole log.
-pub(crate) fn of_releases(state: &State) -> Option<Purpose> {
+pub(crate) fn of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }
 
 /// Returns the purpose of a change to a group of `topic`.
-pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<Purpose> {
+pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<WritePurpose> {
     let is_queue = state.deletes_consumed(topic);
     let purpose = match action {
         // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each

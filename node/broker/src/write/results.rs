@@ -22,7 +22,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::disk_space::{DiskSpace, Purpose, RECORD_BYTES};
+use super::disk_space::{DiskSpace, WritePurpose, RECORD_BYTES};
 
 /// The size up to which a result counts as small, in bytes of body and headers. Replacing such a result with a
 /// tombstone would save hardly any space.
@@ -154,7 +154,7 @@ impl Results {
                         && !mutant::is_broken(Mutant::AwaitedResultGoesFirst);
                     let (stays, budget) = (
                         would_keep_disk_full(state, space, queue, record),
-                        space.budget(Purpose::LargeResult),
+                        space.budget(WritePurpose::LargeResult),
                     );
                     let is_dropped = if is_awaited {
                         // Results that cleaning cannot free must leave room for the steps and dead letters of the parents.

@@ -14,14 +14,14 @@ use wiber_folder::backup::Reader;
 use super::{
     PAUSE,
     catalog::{Catalog, Moment, Parts},
-    claim::{self, Changed, Mixing},
+    claim::{self, Changed, WouldMixBackups},
     follow::Follower,
     nodes,
     prune::Pruner,
     read::Concatenated,
     s3::WRITE_PAUSE,
     time_text,
-    troubles::{Lasting, Troubles},
+    troubles::{PermanentError, Troubles},
 };
 use crate::output::{print, warn};
 
@@ -52,9 +52,9 @@ impl Follower<'_> {
             match &result {
                 _ if self.has_ended.load(Relaxed) => return Ok(()),
                 Err(error)
-                    if error.is::<Mixing>()
+                    if error.is::<WouldMixBackups>()
                         || error.is::<Changed>()
-                        || (error.is::<Lasting>() && !has_begun) =>
+                        || (error.is::<PermanentError>() && !has_begun) =>
                 {
                     return result;
                 }
@@ -117,7 +117,7 @@ impl Follower<'_> {
         parts.follows_gap = parts.follows_gap || !self.await_pieces();
         // A writer that has taken over deletes the parts of an unfinished base. `watch` reports a head that cannot be read.
         if let Err(error) = claim::check(self.store)
-            && (error.is::<Mixing>() || error.is::<Changed>())
+            && (error.is::<WouldMixBackups>() || error.is::<Changed>())
         {
             return Err(error);
         }
@@ -149,7 +149,7 @@ impl Follower<'_> {
         progress.base_index = base.index;
         if progress.position.is_none() {
             if let Some(end) = progress.catalog.end().filter(|end| end.index > base.index) {
-                bail!(Mixing(format!(
+                bail!(WouldMixBackups(format!(
                     "the cluster's log ends before the backup's entry {}; use another place than {}",
                     end.index, self.store
                 )));
@@ -193,12 +193,12 @@ impl Follower<'_> {
         }
     }
 
-    /// Repeats a request of a base, which is costly to begin again. No error is [`Lasting`], because it may concern only one file.
+    /// Repeats a request of a base, which is costly to begin again. No error is [`PermanentError`], because it may concern only one file.
     fn persist<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;
         loop {
             match request() {
-                Err(error) if error.is::<Lasting>() => {
+                Err(error) if error.is::<PermanentError>() => {
                     return Err(anyhow!("{}", error.root_cause()).context(error.to_string()));
                 }
                 Err(_) if attempt < ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,

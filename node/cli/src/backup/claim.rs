@@ -19,7 +19,7 @@ use super::{
     catalog::{Catalog, Extent, HEAD, Head, Writer},
     s3::WRITE_PAUSE,
     store::Store,
-    troubles::Lasting,
+    troubles::PermanentError,
 };
 use crate::output::warn;
 
@@ -35,14 +35,14 @@ const SETTLING: Duration = Duration::from_millis(300);
 /// This writer must end, because it would mix two backups.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Mixing(pub String);
+pub(super) struct WouldMixBackups(pub String);
 
 /// The place has the backup of another cluster. That ends a new writer. A running one waits, and writes nothing meanwhile.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{place} has the backup of the cluster {found}, and the nodes are in the cluster {own}, which is not backed up there; a restored cluster is a new one, too: start `wiber backup --follow` in another place, or move the old backup away"
 )]
-pub(super) struct Occupied {
+pub(super) struct OccupiedByOtherCluster {
     place: String,
     found: ClusterId,
     own: ClusterId,
@@ -60,7 +60,7 @@ pub(super) enum Changed {
     Cluster,
 }
 
-pub(super) struct Claim {
+pub(super) struct WriterClaim {
     head: Head,
     /// The last time at which the head may have been written.
     written: Option<Instant>,
@@ -96,9 +96,9 @@ impl Writer {
         self == own || (is_here && (self.pid == own.pid || is_gone()))
     }
 
-    fn intrusion(&self, store: &Store) -> Mixing {
+    fn intrusion(&self, store: &Store) -> WouldMixBackups {
         let Self { host, pid, .. } = self;
-        Mixing(format!(
+        WouldMixBackups(format!(
             "another `wiber backup --follow` writes to {store}: process {pid} on {host}; stop it, or use another place"
         ))
     }
@@ -142,12 +142,12 @@ fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Claim {
+impl WriterClaim {
     /// Makes this process the writer of a place, and returns what the place has.
     pub(super) fn take(store: &Store, cluster_id: ClusterId) -> anyhow::Result<(Self, Catalog)> {
         let old = Head::read(store)?.and_then(Result::ok);
         let refuse_other = |found: Option<ClusterId>| match found.filter(|found| *found != cluster_id) {
-            Some(found) => bail!(Occupied {
+            Some(found) => bail!(OccupiedByOtherCluster {
                 place: store.to_string(),
                 found,
                 own: cluster_id
@@ -174,7 +174,7 @@ impl Claim {
         thread::sleep(SETTLING);
         check(store)?;
         if store.sizes(&[HEAD])? == [None] {
-            bail!(Lasting(format!(
+            bail!(PermanentError(format!(
                 "the server stores {store}/{HEAD} but does not list it, so a restore would find nothing; try a prefix of letters and digits"
             )));
         }

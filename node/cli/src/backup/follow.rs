@@ -20,13 +20,13 @@ use wiber_state::Change;
 use super::{
     PAUSE,
     catalog::{Catalog, Listed, Moment},
-    claim::{self, Changed, Claim, Mixing, Occupied},
+    claim::{self, Changed, WriterClaim, WouldMixBackups, OccupiedByOtherCluster},
     nodes::{self, Fetched},
     progress::Progress,
     roster::Roster,
     scrub::Scrub,
     store::Store,
-    troubles::{Lasting, Troubles},
+    troubles::{PermanentError, Troubles},
 };
 use crate::{
     end::End,
@@ -101,18 +101,18 @@ fn follow(
         let begun = runtime
             .block_on(nodes::cluster_id(&roster.nodes()))
             .and_then(|cluster_id| {
-                let (claim, catalog) = Claim::take(store, cluster_id)?;
+                let (claim, catalog) = WriterClaim::take(store, cluster_id)?;
                 roster.set_cluster(cluster_id);
                 Ok((claim, Progress::resume(store, catalog, lost.take())))
             });
         let (claim, progress) = match begun {
             Ok(begun) => begun,
-            Err(error) if error.is::<Mixing>() => return Err(error),
-            Err(error) if !has_begun && (error.is::<Lasting>() || error.is::<Occupied>()) => {
+            Err(error) if error.is::<WouldMixBackups>() => return Err(error),
+            Err(error) if !has_begun && (error.is::<PermanentError>() || error.is::<OccupiedByOtherCluster>()) => {
                 return Err(error);
             }
             Err(error) => {
-                let pause = if error.is::<Occupied>() {
+                let pause = if error.is::<OccupiedByOtherCluster>() {
                     claim::beat_period(store)
                 } else {
                     ROUND / 2
@@ -162,7 +162,7 @@ fn is_tick(entry: &Entry) -> bool {
 
 impl Follower<'_> {
     /// Runs the threads of a claim, until one of them ends.
-    fn work(&self, mut claim: Claim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
+    fn work(&self, mut claim: WriterClaim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
         let end = |result: anyhow::Result<()>| {
             self.has_ended.store(true, Relaxed);
             result
@@ -201,7 +201,7 @@ impl Follower<'_> {
             }
             let round = self.store_piece(&mut node, with_ticks);
             let until = match round {
-                Err(error) if is_last || error.is::<Mixing>() || error.is::<Changed>() => return Err(error),
+                Err(error) if is_last || error.is::<WouldMixBackups>() || error.is::<Changed>() => return Err(error),
                 Err(_) => Instant::now() + ROUND / 2,
                 Ok(false) if is_last => break,
                 Ok(false) => began + ROUND,
@@ -233,7 +233,7 @@ impl Follower<'_> {
             }
             Fetched::OtherCluster => bail!(Changed::Cluster),
             Fetched::Foreign(reason) => {
-                bail!(Mixing(format!("{reason}; use another place than {}", self.store)))
+                bail!(WouldMixBackups(format!("{reason}; use another place than {}", self.store)))
             }
         };
         let is_full = bytes.len() >= FULL_PIECE_BYTES;

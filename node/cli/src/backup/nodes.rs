@@ -15,7 +15,7 @@ use wiber_protocol::{
     status::{BackupEvent, BackupNews},
 };
 
-use super::troubles::Lasting;
+use super::troubles::PermanentError;
 use crate::nodes::{OwnCluster, cluster_of};
 
 /// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.
@@ -53,7 +53,7 @@ fn none_of(what: &str, refusals: &[Refusal]) -> anyhow::Error {
     let reasons: Vec<_> = refusals.iter().map(|refusal| &*refusal.reason).collect();
     let text = format!("no node {what}: {}", reasons.join("; "));
     if refusals.iter().all(|refusal| refusal.is_lasting) {
-        Lasting(text).into()
+        PermanentError(text).into()
     } else {
         anyhow!(text)
     }

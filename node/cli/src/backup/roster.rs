@@ -26,7 +26,7 @@ pub(super) struct Roster {
 }
 
 /// What [`Roster::follow`] keeps between its rounds.
-struct Known {
+struct FollowState {
     given: Vec<NodeSpec>,
     learned: Vec<NodeSpec>,
     /// The members that the cluster has last listed.
@@ -74,7 +74,7 @@ impl Roster {
 
     /// Keeps the nodes current. Returns only if they keep refusing this process, which a restart with other settings can mend.
     pub(super) async fn follow(&self) -> anyhow::Error {
-        let mut known = Known {
+        let mut known = FollowState {
             given: self.nodes(),
             learned: Vec::new(),
             members: Vec::new(),
@@ -96,7 +96,7 @@ impl Roster {
     }
 
     /// Returns a denial if no node has accepted the request.
-    async fn refresh(&self, known: &mut Known) -> Option<AdminError> {
+    async fn refresh(&self, known: &mut FollowState) -> Option<AdminError> {
         let own = self.cluster_id.lock().map(|id| id.to_string());
         let asked = union(known.given.iter().chain(&known.members));
         let answers = join_all(asked.iter().map(|node| ask(node, &asked))).await;

@@ -22,17 +22,17 @@ use hyper::Method;
 use rusty_s3::{Credentials, S3Action as _, UrlStyle};
 use url::Url;
 
-pub(super) use self::listing::About;
+pub(super) use self::listing::FileMetadata;
 pub(crate) use self::proxy::ProxyOptions;
 use self::{
     http::{CHECKSUM, Http, Upload},
     keys::Keys,
-    listing::{Next, Page},
+    listing::{NextPage, Page},
     profile::{Profile, variable},
     proxy::Proxy,
     refusal::{Cause, Refusal, backoff},
 };
-use super::troubles::Lasting;
+use super::troubles::PermanentError;
 use crate::{output::warn, outside};
 
 /// A signature also covers this much difference between the clocks.
@@ -169,13 +169,13 @@ impl Bucket {
         let (files, _) = self.pages(None)?;
         // Some servers keep a doubled slash, and a backup that is there already must stay usable.
         if files.is_empty() && self.has_doubled_slash() {
-            bail!(Lasting(DOUBLED_SLASH.to_owned()));
+            bail!(PermanentError(DOUBLED_SLASH.to_owned()));
         }
         Ok(files.into_iter().map(|(key, about)| (key, about.bytes)).collect())
     }
 
     /// See [`super::store::Store::sizes`].
-    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<About>>> {
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<FileMetadata>>> {
         let (mut files, is_complete) = self.pages(keys.first().copied())?;
         files.sort_unstable();
         let is_covered =
@@ -185,8 +185,8 @@ impl Bucket {
     }
 
     /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
-    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, About)>, bool)> {
-        let (mut files, mut next) = (Vec::<(String, About)>::new(), None::<Next>);
+    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, FileMetadata)>, bool)> {
+        let (mut files, mut next) = (Vec::<(String, FileMetadata)>::new(), None::<NextPage>);
         loop {
             let body = self.request(&Method::GET, None, &|keys| {
                 let mut listing = self.urls.list_objects_v2(Some(keys));
@@ -194,8 +194,8 @@ impl Bucket {
                 // Some servers would encode the keys without saying so.
                 listing.query_mut().remove("encoding-type");
                 match (&next, from) {
-                    (Some(Next::Token(token)), _) => listing.with_continuation_token(token),
-                    (Some(Next::After(key)), _) => {
+                    (Some(NextPage::Token(token)), _) => listing.with_continuation_token(token),
+                    (Some(NextPage::After(key)), _) => {
                         listing.with_start_after(key);
                         listing.query_mut().insert("marker", key);
                     }
@@ -268,13 +268,13 @@ impl Bucket {
                             has_replaced = true;
                         }
                         Cause::Lasting if !has_worked && self.has_doubled_slash() => {
-                            bail!(Lasting(format!("{reason} ({DOUBLED_SLASH})")));
+                            bail!(PermanentError(format!("{reason} ({DOUBLED_SLASH})")));
                         }
                         // A firewall or the bucket's policy may admit only the proxy.
                         Cause::Denied if !has_worked => {
-                            bail!(Lasting(reason + self.proxy_hint.as_deref().unwrap_or_default()))
+                            bail!(PermanentError(reason + self.proxy_hint.as_deref().unwrap_or_default()))
                         }
-                        _ => bail!(Lasting(reason)),
+                        _ => bail!(PermanentError(reason)),
                     }
                     (anyhow!(reason), self.patience, pause)
                 }

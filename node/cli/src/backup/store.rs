@@ -15,8 +15,8 @@ use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    s3::{About, Bucket, ProxyOptions, SHORT_PATIENCE},
-    troubles::Lasting,
+    s3::{FileMetadata, Bucket, ProxyOptions, SHORT_PATIENCE},
+    troubles::PermanentError,
 };
 use crate::exit::usage;
 
@@ -108,11 +108,11 @@ impl Store {
 
     /// Returns the size and time of each of the sorted `keys`, or `None` for a missing file. A bucket answers only for the first keys: as many
     /// as one page of its listing covers.
-    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<About>>> {
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<FileMetadata>>> {
         let sizes = match self {
             _ if keys.is_empty() => Ok(Vec::new()),
             Self::Folder(root) => {
-                let about = |file: fs::Metadata| About {
+                let about = |file: fs::Metadata| FileMetadata {
                     bytes: file.len(),
                     written_us: file
                         .mtime()
@@ -140,7 +140,7 @@ impl fmt::Display for Store {
 fn classify(error: io::Error) -> anyhow::Error {
     match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::NotADirectory | ErrorKind::ReadOnlyFilesystem => {
-            Lasting(error.to_string()).into()
+            PermanentError(error.to_string()).into()
         }
         _ => error.into(),
     }
@@ -156,7 +156,7 @@ fn unless_missing<T>(result: io::Result<T>) -> anyhow::Result<Option<T>> {
 fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     for attempt in 1..READ_ATTEMPTS {
         match unless_missing(fs::read(path)) {
-            Err(error) if !error.is::<Lasting>() => thread::sleep(attempt * super::PAUSE),
+            Err(error) if !error.is::<PermanentError>() => thread::sleep(attempt * super::PAUSE),
             read => return read,
         }
     }

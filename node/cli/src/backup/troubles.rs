@@ -5,7 +5,7 @@ use crate::output::warn;
 /// An error that will not pass by itself, such as a wrong password.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Lasting(pub(super) String);
+pub(super) struct PermanentError(pub(super) String);
 
 /// Says each trouble once, and its end.
 #[derive(Default)]

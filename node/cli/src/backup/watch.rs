@@ -9,7 +9,7 @@ use anyhow::bail;
 
 use super::{
     PAUSE,
-    claim::{self, Changed, Claim, Mixing},
+    claim::{self, Changed, WriterClaim, WouldMixBackups},
     follow::Follower,
     troubles::Troubles,
 };
@@ -39,7 +39,7 @@ impl Cursor {
 
 impl Follower<'_> {
     /// Runs until the claim ends. Fails if the place has another writer or has lost a file.
-    pub(super) fn watch(&self, claim: &mut Claim) -> anyhow::Result<()> {
+    pub(super) fn watch(&self, claim: &mut WriterClaim) -> anyhow::Result<()> {
         let (mut troubles, mut cursor) = (Troubles::default(), Cursor::default());
         let period = claim::beat_period(self.store);
         let mut due = Instant::now() + period;
@@ -59,7 +59,7 @@ impl Follower<'_> {
             });
             if checked
                 .as_ref()
-                .is_err_and(|error| error.is::<Mixing>() || error.is::<Changed>())
+                .is_err_and(|error| error.is::<WouldMixBackups>() || error.is::<Changed>())
             {
                 return checked;
             }

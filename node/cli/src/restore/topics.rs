@@ -14,7 +14,7 @@ use wiber_protocol::{
     upkeep::{Copied, Upkeep},
 };
 use wiber_state::{
-    Address, Carrier, Change, Command, Export, Snapshot, State, StateLimits, dead_letter_topic,
+    Address, RestoreIo, Change, Command, Export, Snapshot, State, StateLimits, dead_letter_topic,
 };
 
 use super::{
@@ -40,7 +40,7 @@ struct Transfer<'a> {
     records: u64,
 }
 
-impl Carrier for Transfer<'_> {
+impl RestoreIo for Transfer<'_> {
     type Error = anyhow::Error;
 
     fn load(&mut self, topic: &str, address: Address) -> anyhow::Result<Record> {

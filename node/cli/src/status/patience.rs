@@ -10,7 +10,7 @@ use wiber_protocol::{
 /// Without a time from the user, the wait ends when no node has caught up further for this long.
 const WITHOUT_PROGRESS: Duration = Duration::from_mins(5);
 
-pub(super) struct Patience {
+pub(super) struct WaitLimit {
     /// The time that the user has given.
     limit: Option<Duration>,
     /// The fewest entries that each node has lacked. Only a new low is progress, so a copy that never gains ends the wait, and so
@@ -19,7 +19,7 @@ pub(super) struct Patience {
     progressed: Duration,
 }
 
-impl Patience {
+impl WaitLimit {
     pub(super) fn new(limit: Option<Duration>) -> Self {
         Self {
             limit,
@@ -51,7 +51,7 @@ mod tests {
 
     /// Returns after how many minutes the wait ends, if the leader and another node are at the given entries in each minute.
     fn minutes(limit: Option<u64>, positions: impl Fn(u64) -> [u64; 2]) -> Option<u64> {
-        let mut patience = Patience::new(limit.map(Duration::from_mins));
+        let mut patience = WaitLimit::new(limit.map(Duration::from_mins));
         (0..100).find(|minute| {
             let [leader, other] = [0, 1].map(|at| {
                 let index = positions(*minute)[at];

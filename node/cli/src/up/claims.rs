@@ -14,12 +14,12 @@ use std::{
 
 /// The ports and folders of one `wiber up`, until this value is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Claims {
+pub(super) struct ClaimedResources {
     ports: Vec<UdpSocket>,
     folders: Vec<File>,
 }
 
-impl Claims {
+impl ClaimedResources {
     /// Returns false if another `wiber up` has the port. A port of another machine needs no claim.
     pub(super) fn port(&mut self, host: &str, port: u16) -> bool {
         match UdpSocket::bind((host, port)) {

@@ -18,7 +18,7 @@ use wiber_protocol::{
     lock::LOCK_FILE,
 };
 
-use super::{UpOptions, claims::Claims};
+use super::{UpOptions, claims::ClaimedResources};
 use crate::{
     nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config},
     output::{nats_line, warn},
@@ -36,7 +36,7 @@ const HOST: &str = "127.0.0.1";
 
 /// Returns the path of a valid configuration whose ports are free, and its optional NATS ports that another `wiber up` has.
 /// Creates the file if there is none.
-pub(super) fn config(options: &UpOptions, claims: &mut Claims) -> anyhow::Result<(PathBuf, Vec<u16>)> {
+pub(super) fn config(options: &UpOptions, claims: &mut ClaimedResources) -> anyhow::Result<(PathBuf, Vec<u16>)> {
     let named = options.config.clone().or_else(config_from_environment);
     let (is_named, default) = (named.is_some(), Path::new(DEFAULT_CONFIG));
     let path = named
@@ -163,7 +163,7 @@ fn node_lines(first: u16, first_nats: u16) -> String {
 }
 
 /// Returns the lines of three nodes, at the first of `firsts` where all their ports are free.
-fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut Claims) -> anyhow::Result<String> {
+fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut ClaimedResources) -> anyhow::Result<String> {
     let mut taken = Vec::new();
     for first in firsts {
         let text = format!(
@@ -195,7 +195,7 @@ fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut Claims) -> any
 
 /// Claims three nodes for a temporary cluster, and returns its configuration. Linux gives ports from 61000 on to no outgoing
 /// connection, and no other cluster takes them by itself.
-pub(super) fn temporary_config(claims: &mut Claims) -> anyhow::Result<(String, ConfigFile)> {
+pub(super) fn temporary_config(claims: &mut ClaimedResources) -> anyhow::Result<(String, ConfigFile)> {
     let starts = [61_000, 61_400, 63_000, 63_400];
     let mut firsts: Vec<u16> = starts
         .into_iter()
@@ -210,7 +210,7 @@ pub(super) fn temporary_config(claims: &mut Claims) -> anyhow::Result<(String, C
         };
         let text = format!("nodes:\n{}", [0, 1, 2].map(line).concat());
         let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
-        let are_free = |claims: &mut Claims| {
+        let are_free = |claims: &mut ClaimedResources| {
             claim_all(&file, claims).is_empty()
                 && file.nodes.iter().all(|node| port_in_use(node, false).is_none())
         };
@@ -240,7 +240,7 @@ fn without(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
 }
 
 /// Claims the ports of all nodes. Returns those that another `wiber up` has.
-fn claim_all(file: &ConfigFile, claims: &mut Claims) -> Vec<u16> {
+fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
     let of_nodes = file.nodes.iter().flat_map(|node| {
         once(node.port)
             .chain(nats_ports(node))
@@ -280,9 +280,9 @@ fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
 }
 
 /// Claims free NATS ports for the nodes from the port `first` on, and returns the first one.
-fn first_nats_port(first: u16, claims: &mut Claims) -> anyhow::Result<u16> {
+fn first_nats_port(first: u16, claims: &mut ClaimedResources) -> anyhow::Result<u16> {
     let mut claim = |nats: &u16| {
-        let all = |claims: &mut Claims| nats_block(*nats).all(|port| claim_free(port, claims));
+        let all = |claims: &mut ClaimedResources| nats_block(*nats).all(|port| claim_free(port, claims));
         claims
             .attempt(|claims| all(claims).then_some(()).ok_or(()))
             .is_ok()
@@ -310,7 +310,7 @@ pub(super) fn nats_lines(config: &Path, data_root: &Path, taken: &[u16]) -> anyh
     }
     if !addresses.is_empty()
         && file.nodes.iter().all(|node| node.nats != Some(4222))
-        && !claim_free(4222, &mut Claims::default())
+        && !claim_free(4222, &mut ClaimedResources::default())
     {
         warnings += "Another program has port 4222, so NATS clients need one of these addresses.\n";
     }
@@ -335,12 +335,12 @@ fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
 }
 
 /// Claims the first free port from 8080. Returns 0 if there is none, which lets the system choose.
-pub(super) fn gateway_port(claims: &mut Claims) -> u16 {
+pub(super) fn gateway_port(claims: &mut ClaimedResources) -> u16 {
     (8080..8100).find(|port| claim_free(*port, claims)).unwrap_or(0)
 }
 
-fn claim_free(port: u16, claims: &mut Claims) -> bool {
-    let claim = |claims: &mut Claims| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
+fn claim_free(port: u16, claims: &mut ClaimedResources) -> bool {
+    let claim = |claims: &mut ClaimedResources| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
     claims.attempt(claim).is_ok()
 }
 
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn two_clusters_get_different_ports_before_either_has_started() {
         let block = wiber_testkit::PortBlock::claim();
-        let mut claims = [Claims::default(), Claims::default()];
+        let mut claims = [ClaimedResources::default(), ClaimedResources::default()];
         let mut ports = std::collections::BTreeSet::new();
         for claims in &mut claims {
             let text = format!(
@@ -377,12 +377,12 @@ mod tests {
         let block = wiber_testkit::PortBlock::claim();
         let (first, next) = (block.first, block.first + 3);
         let _admin_port = TcpListener::bind((Ipv4Addr::LOCALHOST, first + 101)).unwrap();
-        let text = free_nodes([first, next], &mut Claims::default()).unwrap();
+        let text = free_nodes([first, next], &mut ClaimedResources::default()).unwrap();
         assert!(
             text.contains(&format!("n1, host: 127.0.0.1, port: {next}, nats: 4")),
             "{text}"
         );
-        let error = free_nodes([first], &mut Claims::default())
+        let error = free_nodes([first], &mut ClaimedResources::default())
             .unwrap_err()
             .to_string();
         assert!(error.contains(&format!("in use ({})", first + 101)), "{error}");

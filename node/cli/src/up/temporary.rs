@@ -29,7 +29,7 @@ use wiber_protocol::{
     lock::{LOCK_FILE, LockHolder},
 };
 
-use super::{UpOptions, claims::Claims, gateway, setup};
+use super::{UpOptions, claims::ClaimedResources, gateway, setup};
 use crate::{end::End, output::warn};
 
 const PREFIX: &str = "wiber-temporary-";
@@ -76,7 +76,7 @@ pub(super) async fn run() -> anyhow::Result<ExitCode> {
 
 /// Runs a cluster until stdin is closed, and discards it.
 pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<ExitCode> {
-    let (mut end, mut claims) = (End::new().context("cannot wait for signals")?, Claims::default());
+    let (mut end, mut claims) = (End::new().context("cannot wait for signals")?, ClaimedResources::default());
     let (text, config) = setup::temporary_config(&mut claims)?;
     let folder = env::temp_dir().join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
     let cannot_create = || format!("cannot create {}; set TMPDIR to another folder", folder.display());

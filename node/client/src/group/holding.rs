@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 use wiber_protocol::line::{GroupName, JobsCommand};
 
-use super::pulse::Pulse;
+use super::pulse::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
 /// For 5 ms after a confirmation, the node takes further jobs for confirmed.
@@ -19,19 +19,19 @@ const CONFIRMED_FOR: Duration = Duration::from_millis(4);
 
 /// Shared by a worker and the task of its member.
 #[derive(Clone)]
-pub(super) struct Holding {
+pub(super) struct HoldState {
     group: GroupName,
     longest_ms: u64,
-    times: Arc<Mutex<Times>>,
+    times: Arc<Mutex<HoldTimes>>,
 }
 
-struct Times {
+struct HoldTimes {
     /// The pauses of the member's task.
-    pulse: Pulse,
+    pulse: PauseMeter,
     confirmed: Instant,
 }
 
-impl Holding {
+impl HoldState {
     pub(super) fn new(topic: &str, group: &str, longest_ms: u64) -> Self {
         let now = Instant::now();
         Self {
@@ -41,14 +41,14 @@ impl Holding {
                 is_nats: false,
             },
             longest_ms,
-            times: Arc::new(Mutex::new(Times {
-                pulse: Pulse::new(),
+            times: Arc::new(Mutex::new(HoldTimes {
+                pulse: PauseMeter::new(),
                 confirmed: now,
             })),
         }
     }
 
-    fn times(&self) -> MutexGuard<'_, Times> {
+    fn times(&self) -> MutexGuard<'_, HoldTimes> {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -20,7 +20,7 @@ use wiber_protocol::{
 
 pub use self::enqueue::EnqueueError;
 pub(crate) use self::waits::Waits;
-use self::waits::Wanted;
+use self::waits::WantedDetails;
 use crate::{Client, DEFAULT_ACK_DEADLINE, Published, ResultError, WorkError};
 
 /// A wait whose time is over asks for the job's state for up to this long.
@@ -194,7 +194,7 @@ impl JobHandle {
     /// A node pushes the job's end, and a failover only delays it. Up to 65,536 waits of a client share one connection.
     pub async fn wait(&self, time: Duration) -> Result<JobRecord, ResultError> {
         let began = Instant::now();
-        match timeout(time, self.client.waits.wait(self, Wanted::Record)).await {
+        match timeout(time, self.client.waits.wait(self, WantedDetails::Record)).await {
             Ok(Ok(Some(record))) => Ok(*record),
             Ok(Ok(None) | Err(WorkError::NoSuchGroup)) => Err(ResultError::NoSuchJob),
             Ok(Err(refusal)) if refusal.needs_upgrade() => {
@@ -213,7 +213,7 @@ impl JobHandle {
     /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the record
     /// has only the id, the serial and the state, so a crowd of waits holds little memory. It needs log format 5.
     pub async fn ended(&self) -> Result<Option<JobRecord>, WorkError> {
-        let record = self.client.waits.wait(self, Wanted::State).await?;
+        let record = self.client.waits.wait(self, WantedDetails::State).await?;
         Ok(record.map(|record| *record))
     }
 

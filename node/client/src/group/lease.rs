@@ -25,11 +25,11 @@ const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
 const STALL: Duration = Duration::from_millis(1_500);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
-type Terms = (String, Duration, Duration);
+type LeaseTerms = (String, Duration, Duration);
 /// The offset and the id of a record. In a new cluster, an offset can name another record.
 type Name = (u64, String);
 
-fn terms_of(record: &RecordDetails) -> Option<Terms> {
+fn terms_of(record: &RecordDetails) -> Option<LeaseTerms> {
     Some((
         record.receipt.clone()?,
         Duration::from_millis(record.ack_timeout_ms?),
@@ -39,10 +39,10 @@ fn terms_of(record: &RecordDetails) -> Option<Terms> {
 
 /// The leases of one member.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases(Arc<Mutex<BTreeMap<Name, watch::Sender<Terms>>>>);
+pub(super) struct Leases(Arc<Mutex<BTreeMap<Name, watch::Sender<LeaseTerms>>>>);
 
 impl Leases {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, watch::Sender<Terms>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, watch::Sender<LeaseTerms>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -89,7 +89,7 @@ pub struct Lease {
     group: Group,
     all: Leases,
     name: Name,
-    terms: watch::Sender<Terms>,
+    terms: watch::Sender<LeaseTerms>,
 }
 
 impl Lease {

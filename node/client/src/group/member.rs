@@ -18,15 +18,15 @@ use wiber_protocol::{
     },
 };
 
-use super::{GroupOptions, MemberEvent, deliveries::Deliveries, holding::Holding, lease::Leases};
+use super::{GroupOptions, MemberEvent, deliveries::Deliveries, holding::HoldState, lease::Leases};
 use crate::{
     Detailed, Inner, Meter, WorkerInfo,
     connection_error::ConnectionError,
     detailed::Queued,
-    dialer::Use,
+    dialer::ConnectionPurpose,
     origin::Origin,
     reasons::Reasons,
-    wire::{Intake, Wire},
+    wire::{InputMeter, Wire},
 };
 
 /// What the member of a worker loop has beyond another member.
@@ -34,7 +34,7 @@ use crate::{
 pub(super) struct WorkerTerms {
     /// It is cancelled when the worker takes no further records.
     pub(super) drain: CancellationToken,
-    pub(super) holding: Option<Holding>,
+    pub(super) holding: Option<HoldState>,
 }
 
 /// Which records the program gives back.
@@ -62,7 +62,7 @@ pub(super) struct MemberTask {
     pub(super) is_worker: bool,
     /// It is cancelled when the member wants no further records.
     pub(super) drain: CancellationToken,
-    pub(super) holding: Option<Holding>,
+    pub(super) holding: Option<HoldState>,
     /// Whether the member has ever joined the group.
     pub(super) was_member: bool,
     pub(super) events: mpsc::Sender<Queued<MemberEvent>>,
@@ -286,13 +286,13 @@ impl MemberTask {
         let client = Arc::clone(&self.client);
         let node = client.nodes.get(at);
         let spec = &node.spec;
-        let mut wire = Wire::connect(&client, &node, Use::Changes).await?;
+        let mut wire = Wire::connect(&client, &node, ConnectionPurpose::Changes).await?;
         // A late copy of an earlier join could create the group again, or undo a change of its timeouts.
         let revoked = client
             .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
             .await;
         revoked.map_err(|reason| ConnectionError::Refused(reason.to_string()))?;
-        wire.intake = self.meter.as_ref().map(Intake::for_records);
+        wire.intake = self.meter.as_ref().map(InputMeter::for_records);
         self.check_origin(&mut wire, &spec.id).await?;
         if let Some(worker) = &self.worker {
             wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
@@ -317,7 +317,7 @@ impl MemberTask {
                     wire.queue(&self.work_command(WorkRequest::Drain))?;
                     continue;
                 }
-                Some(()) = OptionFuture::from(self.holding.as_ref().map(Holding::tick)) => continue,
+                Some(()) = OptionFuture::from(self.holding.as_ref().map(HoldState::tick)) => continue,
                 line = wire.next() => line,
                 Some(nack) = self.nacks.recv() => {
                     self.nack(&mut wire, nack)?;

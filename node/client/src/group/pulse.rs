@@ -42,13 +42,13 @@ impl Moment {
 
 /// Measures the pauses of a loop that receives jobs.
 #[derive(Clone, Copy)]
-pub(crate) struct Pulse {
+pub(crate) struct PauseMeter {
     last_beat: Moment,
     /// The length and the end of the longest recent pause.
     longest: (Duration, Instant),
 }
 
-impl Pulse {
+impl PauseMeter {
     pub(crate) fn new() -> Self {
         let now = Moment::now();
         Self {
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_suspend_of_the_machine_is_a_pause() {
-        let mut pulse = Pulse::new();
+        let mut pulse = PauseMeter::new();
         pulse.last_beat.of_machine.1 -= Duration::from_mins(61);
         assert!(pulse.beat() > Duration::from_hours(1));
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
-pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
+pub(crate) type ReadVerdict<T> = Result<Result<T, Reason>, ReadError>;
 
 /// The node that has answered a read.
 pub(crate) struct Source {
@@ -95,7 +95,7 @@ impl Inner {
         &self,
         command: &Bytes,
         consistency: Consistency,
-        judge: impl FnMut(Answer) -> Judged<T>,
+        judge: impl FnMut(Answer) -> ReadVerdict<T>,
     ) -> Result<T, ReadError> {
         let until = Instant::now() + self.options.read_timeout;
         let asked = self.ask_each(command, consistency, until, judge).await?;
@@ -115,7 +115,7 @@ impl Inner {
         command: &Bytes,
         consistency: Consistency,
         until: Instant,
-        mut judge: impl FnMut(Answer) -> Judged<T>,
+        mut judge: impl FnMut(Answer) -> ReadVerdict<T>,
     ) -> Result<Result<(T, usize), Reasons>, ReadError> {
         let mut reasons = Reasons::default();
         let mut node = self.preferred();
@@ -171,7 +171,7 @@ impl Inner {
     }
 }
 
-fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<DetailedPage> {
+fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<DetailedPage> {
     let page = match Reply::parse(&reply) {
         Some(Reply::ReadEnd {
             high_watermark,

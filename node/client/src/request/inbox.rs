@@ -30,12 +30,12 @@ use crate::{
 /// keep each other alive.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    open: OnceCell<Open>,
+    open: OnceCell<OpenInbox>,
 }
 
 /// The subscription to the inbox, and the requests that wait for a reply.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenInbox {
     pub(super) topic: String,
     waiting: Waiting,
     /// `Ok` after the first successful connection. Before that, the latest connection errors.
@@ -48,8 +48,8 @@ type Waiting = Arc<Mutex<HashMap<String, oneshot::Sender<RecordLine>>>>;
 
 impl Inbox {
     /// Starts the subscription to the inbox if necessary, and waits until it is ready.
-    pub(super) async fn open(&self, client: &Arc<Inner>, until: Instant) -> Result<&Open, RequestError> {
-        let open = self.open.get_or_init(async || Open::new(client)).await;
+    pub(super) async fn open(&self, client: &Arc<Inner>, until: Instant) -> Result<&OpenInbox, RequestError> {
+        let open = self.open.get_or_init(async || OpenInbox::new(client)).await;
         let mut ready = open.ready.clone();
         let is_denial = |reason: &String| denial::is_any(reason);
         let is_ready = timeout_at(
@@ -66,7 +66,7 @@ impl Inbox {
     }
 }
 
-impl Open {
+impl OpenInbox {
     fn new(client: &Arc<Inner>) -> Self {
         let topic = match client.outside.user_name() {
             Some(user) => format!("_inbox.{user}.{:x}", client.producer & 0xf),

@@ -12,7 +12,7 @@ use wiber_protocol::{
 use super::ReplyError;
 use crate::{
     AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, MemberEvent, MemberHandle,
-    PublishError, Refusal, group::pulse::Pulse,
+    PublishError, Refusal, group::pulse::PauseMeter,
 };
 
 /// Why [`Client::serve`] ended.
@@ -81,7 +81,7 @@ impl Client {
         let mut answers = FuturesUnordered::new();
         // The requests whose answers are being computed. In a new cluster, an offset can name another request.
         let mut computing = HashSet::new();
-        let mut pulse = Pulse::new();
+        let mut pulse = PauseMeter::new();
         loop {
             let event = tokio::select! {
                 biased;

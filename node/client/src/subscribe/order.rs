@@ -11,13 +11,13 @@ use wiber_protocol::{
     reorder::{Origin, Released, Reorder, ReorderLimits},
 };
 
-use crate::meter::{Held, Holding, Meter, record_bytes};
+use crate::meter::{HeldMemory, Holding, Meter, record_bytes};
 
 /// Maximum number of held-back records. If there are more, the earliest ones are delivered at once.
 const MAX_HELD_RECORDS: usize = 65_536;
 const MAX_HELD_BYTES: usize = 64 << 20;
 
-type HeldBack = (Box<RecordDetails>, Option<Held>);
+type HeldBack = (Box<RecordDetails>, Option<HeldMemory>);
 
 /// The buffer of records that are held back until they can be delivered in order.
 pub(super) struct Order {
@@ -54,7 +54,7 @@ impl Order {
             node: record.node.as_str().into(),
         };
         let bytes = record_bytes(&record);
-        let held = (self.meter.as_ref()).map(|meter| Held::record(meter, Holding::HeldBack, &record));
+        let held = (self.meter.as_ref()).map(|meter| HeldMemory::record(meter, Holding::HeldBack, &record));
         self.buffer.push(self.now_us(), origin, bytes, (record, held));
     }
 

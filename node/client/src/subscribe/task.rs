@@ -20,12 +20,12 @@ use crate::{
     Detailed, Inner, Meter, Refusal, Restart,
     connection_error::ConnectionError,
     detailed::Queued,
-    dialer::Use,
+    dialer::ConnectionPurpose,
     nodes::Node,
     origin::Origin,
     reasons::{Reason, Reasons},
     refusal::{explained, is_from_old_node},
-    wire::{Intake, Wire},
+    wire::{InputMeter, Wire},
 };
 
 /// Why a connection ended.
@@ -170,9 +170,9 @@ impl SubscriptionTask {
     async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
         let pattern = self.pattern.as_str().to_owned();
         let mut wire = self
-            .release_until(Wire::connect(client, node, Use::Reads))
+            .release_until(Wire::connect(client, node, ConnectionPurpose::Reads))
             .await??;
-        wire.intake = self.meter.as_ref().map(Intake::for_records);
+        wire.intake = self.meter.as_ref().map(InputMeter::for_records);
         let line = self.release_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);

@@ -15,7 +15,7 @@ use wiber_protocol::line::{
 };
 
 use super::{EndError, TopicEnd};
-use crate::{Inner, connection_error::ConnectionError, dialer::Use, wire::Wire};
+use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
 /// So many questions are answered together. As many wait in the queue, and further callers wait for room in it.
 pub(super) const MAX_TOGETHER: usize = 512;
@@ -92,7 +92,7 @@ async fn ask_in_turn(
         node = client.after(node);
     }
     for _ in 0..client.nodes.count() {
-        let error = match Wire::connect(client, &client.nodes.get(node), Use::Reads).await {
+        let error = match Wire::connect(client, &client.nodes.get(node), ConnectionPurpose::Reads).await {
             Ok(wire) if wire.cluster.is_none() => {
                 let reason = "the node is too old to name its cluster: upgrade it";
                 return Err(EndError::Refused(client.named(node, reason)));

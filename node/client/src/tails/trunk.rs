@@ -14,7 +14,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::positions::{Followed, Positions};
-use crate::{Inner, connection_error::ConnectionError, dialer::Use, wire::Wire};
+use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
 /// During an outage, the tails hear the newest reason this often.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));
-        let connected = Wire::connect(&client, &target, Use::Reads).await;
+        let connected = Wire::connect(&client, &target, ConnectionPurpose::Reads).await;
         changes.apply(&mut positions);
         let Err(Lost(error, better)) = match connected {
             Ok(wire) => {

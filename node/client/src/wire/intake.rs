@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::READ_CHUNK_BYTES;
-use crate::meter::{Held, Holding, Meter, Need, Room};
+use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 
 /// The size of a read between two lines. The buffer for it is not counted.
 const IDLE_READ_BYTES: usize = 1 << 10;
@@ -15,20 +15,20 @@ const SMALL_BYTES: usize = 4 << 10;
 /// The size of a read with room while memory is scarce. The part behind the line's end stays without room.
 const SCARCE_READ_BYTES: usize = 16 << 10;
 
-pub(crate) struct Intake {
+pub(crate) struct InputMeter {
     meter: Arc<dyn Meter>,
-    buffer: Held,
+    buffer: HeldMemory,
     /// The earlier lines of an answer. `None` if each line stands alone.
-    answer: Option<Held>,
+    answer: Option<HeldMemory>,
     room: Option<Room>,
 }
 
-impl Intake {
+impl InputMeter {
     /// For a subscription or a member.
     pub(crate) fn for_records(meter: &Arc<dyn Meter>) -> Self {
         Self {
             meter: meter.clone(),
-            buffer: Held::new(meter, Holding::Receiving),
+            buffer: HeldMemory::new(meter, Holding::Receiving),
             answer: None,
             room: None,
         }
@@ -37,7 +37,7 @@ impl Intake {
     /// For the lines of one answer.
     pub(crate) fn for_answer(meter: &Arc<dyn Meter>) -> Self {
         Self {
-            answer: Some(Held::new(meter, Holding::Receiving)),
+            answer: Some(HeldMemory::new(meter, Holding::Receiving)),
             ..Self::for_records(meter)
         }
     }
@@ -49,7 +49,7 @@ impl Intake {
 
     /// Returns how much of an unfinished line or answer has arrived.
     pub(super) fn unfinished_bytes(&self, buffer: &BytesMut) -> usize {
-        buffer.len() + self.answer.as_ref().map_or(0, Held::bytes)
+        buffer.len() + self.answer.as_ref().map_or(0, HeldMemory::bytes)
     }
 
     /// Notes that a line was taken from `buffer`.

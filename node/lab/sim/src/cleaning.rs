@@ -14,7 +14,7 @@ use wiber_state::Job;
 use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, wait::until};
 
 #[derive(Clone, Copy)]
-enum Step {
+enum CleaningPhase {
     ChunkAppended,
     ChunkCommitted,
     /// The chunk that completes the copy of an index segment is committed.
@@ -25,13 +25,13 @@ enum Step {
     SnapshotWritten,
 }
 
-const STEPS: [(Step, Count); 6] = [
-    (Step::ChunkAppended, Count::CrashAtChunkAppended),
-    (Step::ChunkCommitted, Count::CrashAtChunkCommitted),
-    (Step::LastChunk, Count::CrashAtLastChunk),
-    (Step::CutAppended, Count::CrashAtCutAppended),
-    (Step::CutCommitted, Count::CrashAtCutCommitted),
-    (Step::SnapshotWritten, Count::CrashAtSnapshotWritten),
+const STEPS: [(CleaningPhase, Count); 6] = [
+    (CleaningPhase::ChunkAppended, Count::CrashAtChunkAppended),
+    (CleaningPhase::ChunkCommitted, Count::CrashAtChunkCommitted),
+    (CleaningPhase::LastChunk, Count::CrashAtLastChunk),
+    (CleaningPhase::CutAppended, Count::CrashAtCutAppended),
+    (CleaningPhase::CutCommitted, Count::CrashAtCutCommitted),
+    (CleaningPhase::SnapshotWritten, Count::CrashAtSnapshotWritten),
 ];
 
 /// Crashes one leader after the other. Runs forever.
@@ -121,7 +121,7 @@ impl Progress {
 }
 
 /// Returns a function that tells whether the node has done `step` since the previous call.
-fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
+fn watch(step: CleaningPhase, replica: Arc<Replica>) -> impl FnMut() -> bool {
     let mut previous = Progress::of(&replica);
     move || {
         let now = Progress::of(&replica);
@@ -137,12 +137,12 @@ fn watch(step: Step, replica: Arc<Replica>) -> impl FnMut() -> bool {
                     .any(|segment| segment.last.index + 1 == now.uncleaned)
         };
         match step {
-            Step::ChunkAppended => appended.any(|entry| matches!(entry, Upkeep::Chunk(_))),
-            Step::ChunkCommitted => has_copied && !ends_segment(),
-            Step::LastChunk => has_copied && ends_segment(),
-            Step::CutAppended => appended.any(|entry| matches!(entry, Upkeep::Cut { .. })),
-            Step::CutCommitted => now.cut_entry > before.cut_entry,
-            Step::SnapshotWritten => before.writes_snapshot && !now.writes_snapshot,
+            CleaningPhase::ChunkAppended => appended.any(|entry| matches!(entry, Upkeep::Chunk(_))),
+            CleaningPhase::ChunkCommitted => has_copied && !ends_segment(),
+            CleaningPhase::LastChunk => has_copied && ends_segment(),
+            CleaningPhase::CutAppended => appended.any(|entry| matches!(entry, Upkeep::Cut { .. })),
+            CleaningPhase::CutCommitted => now.cut_entry > before.cut_entry,
+            CleaningPhase::SnapshotWritten => before.writes_snapshot && !now.writes_snapshot,
         }
     }
 }

@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The nodes whose disks are full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whose {
+enum FullNodes {
     Leader,
     Majority,
     All,
@@ -46,16 +46,16 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let Some((leader, _)) = steady::leader(cluster).await else {
         return world.fail("a healthy cluster lacks a voter or a leader".to_owned());
     };
-    let whose = dice.pick(&[Whose::Leader, Whose::Majority, Whose::All]);
+    let whose = dice.pick(&[FullNodes::Leader, FullNodes::Majority, FullNodes::All]);
     let size = cluster.hosts.len();
     let full: Vec<usize> = match whose {
-        Whose::Leader => vec![leader],
+        FullNodes::Leader => vec![leader],
         // A random majority, with or without the leader.
-        Whose::Majority => {
+        FullNodes::Majority => {
             let first = dice.index(size);
             (0..=size / 2).map(|step| (first + step) % size).collect()
         }
-        Whose::All => (0..size).collect(),
+        FullNodes::All => (0..size).collect(),
     };
     let is_copy_on_write = dice.permille(500);
     say!(
@@ -114,7 +114,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
 }
 
 /// Checks that every node answers publishes and reads while the disks of the nodes `full` are full.
-async fn check_answers(cluster: &Cluster, clients: &Clients, whose: Whose, full: &[usize]) {
+async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, full: &[usize]) {
     let world = &cluster.world;
     for host in 0..cluster.hosts.len() {
         say!(
@@ -123,7 +123,7 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: Whose, full:
             "publish and read through n{} with full disks",
             host + 1
         );
-        if whose == Whose::Leader {
+        if whose == FullNodes::Leader {
             if timeout(BOUND, clients.publish_through(host)).await.is_err() {
                 return world.fail(format!(
                     "n{} did not acknowledge a publish in time, although another node could lead",

@@ -23,7 +23,7 @@ use wiber_client::{
 use wiber_protocol::{config::Retention, job::JOBS_FORMAT, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::WindowLimits;
 
-use self::worker::{Results, Shift};
+use self::worker::{Results, WorkerRun};
 use crate::{
     clients::{Clients, Wire},
     cluster::Cluster,
@@ -146,7 +146,7 @@ impl Scenario<'_> {
         let declare = async || self.client.declare_queue(QUEUE, settings.clone()).await;
         insist("declare a queue", declare).await?;
         insist("pause a queue", async || self.group.pause().await).await?;
-        let shift = Arc::new(Shift::new(self.cluster, self.results));
+        let shift = Arc::new(WorkerRun::new(self.cluster, self.results));
         let mut work = Box::pin(shift.clone().work());
         let is_early = dice.permille(300) && !self.has_archive;
         tokio::select! {
@@ -333,7 +333,7 @@ impl Scenario<'_> {
     }
 
     /// Settles dead letters and runs deferred jobs until all jobs have ended. Returns the number of done ones.
-    async fn await_end(&self, shift: &Shift) -> Result<u64, String> {
+    async fn await_end(&self, shift: &WorkerRun) -> Result<u64, String> {
         let (group, mut last) = (&self.group, None);
         let end = async {
             loop {

@@ -222,15 +222,15 @@ fn commands(bytes: &[u8]) -> usize {
             return owed;
         }
         match after_command(line, rest, &mut parts) {
-            After::Goes(on) => (owed, rest) = (owed + 1, on),
-            After::Ends => return owed + 1,
-            After::Waits => return owed,
+            AfterLine::Goes(on) => (owed, rest) = (owed + 1, on),
+            AfterLine::Ends => return owed + 1,
+            AfterLine::Waits => return owed,
         }
     }
 }
 
 /// What the node does after it has read a command line.
-enum After<'a> {
+enum AfterLine<'a> {
     Goes(&'a [u8]),
     /// The node answers the command and then closes the connection.
     Ends,
@@ -238,13 +238,13 @@ enum After<'a> {
     Waits,
 }
 
-fn after_command<'a>(line: &[u8], rest: &'a [u8], parts: &mut usize) -> After<'a> {
+fn after_command<'a>(line: &[u8], rest: &'a [u8], parts: &mut usize) -> AfterLine<'a> {
     let text = String::from_utf8_lossy(line);
     let words: Vec<&str> = text.split_whitespace().collect();
     let is_part = *parts > 0;
     *parts = parts.saturating_sub(1);
     match words[..] {
-        ["PUBLISH", ..] if std::str::from_utf8(line).is_err() => After::Ends,
+        ["PUBLISH", ..] if std::str::from_utf8(line).is_err() => AfterLine::Ends,
         ["PUBLISH", _, bytes, ..] => {
             let digits = bytes.strip_prefix('+').unwrap_or(bytes);
             let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -253,31 +253,31 @@ fn after_command<'a>(line: &[u8], rest: &'a [u8], parts: &mut usize) -> After<'a
                 .ok()
                 .filter(|bytes| is_number && *bytes < u64::MAX)
             else {
-                return After::Ends;
+                return AfterLine::Ends;
             };
             let len = usize::try_from(bytes).unwrap_or(usize::MAX);
             let is_wanted = len <= MAX_BODY_BYTES && Command::parse(line).is_ok();
             match rest.get(len..) {
-                Some(on) => After::Goes(
+                Some(on) => AfterLine::Goes(
                     on.strip_prefix(b"\n")
                         .or_else(|| on.strip_prefix(b"\r\n"))
                         .unwrap_or(on),
                 ),
                 // The node does not wait for the rest of the body if the command is invalid or the body is too large.
-                None if !is_wanted => After::Goes(&[]),
-                None => After::Waits,
+                None if !is_wanted => AfterLine::Goes(&[]),
+                None => AfterLine::Waits,
             }
         }
-        _ if is_part => After::Ends,
+        _ if is_part => AfterLine::Ends,
         ["BATCH", count] => match count.parse() {
             Ok(count @ 1..=1_000) => {
                 *parts = count;
-                After::Goes(rest)
+                AfterLine::Goes(rest)
             }
-            _ => After::Ends,
+            _ => AfterLine::Ends,
         },
-        ["QUIT"] | ["PUBLISH" | "BATCH", ..] => After::Ends,
-        _ => After::Goes(rest),
+        ["QUIT"] | ["PUBLISH" | "BATCH", ..] => AfterLine::Ends,
+        _ => AfterLine::Goes(rest),
     }
 }
 

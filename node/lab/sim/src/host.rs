@@ -25,7 +25,7 @@ use wiber_broker::{
 use wiber_memory_disk::{DiskOp, MemoryDisk};
 use wiber_protocol::config::ClusterConfig;
 use wiber_state::WindowLimits;
-use wiber_time::clock_sync::Own;
+use wiber_time::clock_sync::ClockIdentity;
 
 use self::{damage::Damage, files::DamagedFile};
 use crate::{
@@ -123,9 +123,9 @@ struct Running {
 
 /// Lets go of a host's node when the simulation ends. The node refers to its host and to the network, so all three
 /// would otherwise stay in memory.
-struct Vacated<'a>(&'a Host);
+struct NodeGuard<'a>(&'a Host);
 
-impl Drop for Vacated<'_> {
+impl Drop for NodeGuard<'_> {
     fn drop(&mut self) {
         let Self(host) = self;
         host.network.unlisten(host.index, false);
@@ -253,7 +253,7 @@ impl Host {
     }
 
     fn cluster_clock(&self, process: &SimProcess) -> Arc<ClusterClock> {
-        let own = Own {
+        let own = ClockIdentity {
             name: self.name.clone(),
             // Nodes on the same machine can compare their measurements with the actual offset of their clocks.
             machine: 1,
@@ -313,7 +313,7 @@ impl Host {
 
     /// Runs the node for ever: whenever its process has ended, starts a new one.
     pub async fn keep(self: Arc<Self>) {
-        let _vacated = Vacated(&self);
+        let _vacated = NodeGuard(&self);
         loop {
             while self.held_down.load(Relaxed) {
                 self.released.notified().await;

@@ -49,7 +49,7 @@ type Checked<T = ()> = Result<T, String>;
 
 /// How a restore ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum RestoreEnd {
     Complete,
     /// The command gives up, as after Ctrl-C.
     Interrupted,
@@ -95,15 +95,15 @@ async fn check(cluster: &Cluster) -> Checked {
         dice,
     };
     let abandoned = [
-        Ending::Interrupted,
-        Ending::FullDisks,
-        Ending::Killed,
-        Ending::Deleted,
+        RestoreEnd::Interrupted,
+        RestoreEnd::FullDisks,
+        RestoreEnd::Killed,
+        RestoreEnd::Deleted,
     ];
     for token in 1..=2 {
         restorer.restore(token, restorer.dice.pick(&abandoned)).await?;
     }
-    restorer.restore(3, Ending::Complete).await?;
+    restorer.restore(3, RestoreEnd::Complete).await?;
     restorer.heal().await?;
     restorer.oracle.check_complete().await?;
     Box::pin(jobs.work_off(cluster, name))
@@ -133,7 +133,7 @@ async fn send(host: &Host, records: &[Record]) -> Option<Result<Standing, Restor
 }
 
 impl Restorer<'_> {
-    async fn restore(&self, token: u64, ending: Ending) -> Checked {
+    async fn restore(&self, token: u64, ending: RestoreEnd) -> Checked {
         let (dice, export) = (&self.dice, &self.backup.export);
         let first = [export.begin(token, true)];
         let Standing::Unfinished(begun) = self.commit(&first).await? else {
@@ -143,7 +143,7 @@ impl Restorer<'_> {
         let count = batches.len();
         // The joins and the groups are in the last batches.
         let moment = || count - 1 - dice.index(dice.pick(&[count, count.min(8)]));
-        let (sent, unsent) = batches.split_at(if ending == Ending::Complete {
+        let (sent, unsent) = batches.split_at(if ending == RestoreEnd::Complete {
             count
         } else {
             moment()
@@ -164,15 +164,15 @@ impl Restorer<'_> {
             standing = self.commit(batch).await?;
         }
         match ending {
-            Ending::Complete if standing == Standing::Complete => return Ok(()),
-            Ending::Complete => return Err(format!("a restore ends as {standing:?}")),
-            Ending::Killed => return Ok(()),
-            Ending::Interrupted => _ = self.commit(&[export.abort(token)]).await?,
-            Ending::Deleted => {
+            RestoreEnd::Complete if standing == Standing::Complete => return Ok(()),
+            RestoreEnd::Complete => return Err(format!("a restore ends as {standing:?}")),
+            RestoreEnd::Killed => return Ok(()),
+            RestoreEnd::Interrupted => _ = self.commit(&[export.abort(token)]).await?,
+            RestoreEnd::Deleted => {
                 self.heal().await?;
                 self.oracle.delete().await?;
             }
-            Ending::FullDisks => {
+            RestoreEnd::FullDisks => {
                 self.heal().await?;
                 self.fill_disks(sent.last().map_or(&first[..], Vec::as_slice))
                     .await?;
@@ -187,7 +187,7 @@ impl Restorer<'_> {
         }
         // Only a majority spends its reserve on a deletion.
         let nodes = self.cluster.hosts.len();
-        if ending == Ending::FullDisks {
+        if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;
         }
         self.heal().await?;

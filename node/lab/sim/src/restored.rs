@@ -36,7 +36,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// What the nodes reported and clients were told.
 #[derive(Default)]
-struct Known {
+struct Observations {
     /// The text of each acknowledged message.
     acknowledged: BTreeSet<String>,
     /// For each node, the checksums of the entries that it has committed in its current folder, by log index.
@@ -49,7 +49,7 @@ struct Scenario<'a> {
     dice: Dice,
     /// Whether the nodes delete records.
     has_retention: bool,
-    known: Mutex<Known>,
+    known: Mutex<Observations>,
     sent: Cell<u64>,
 }
 

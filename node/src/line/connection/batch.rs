@@ -11,7 +11,7 @@ use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 use super::{
     super::{
         refusals::{access, written},
-        responder::Step,
+        responder::PendingReply,
     },
     Reader,
     commands::answer_line,
@@ -115,12 +115,12 @@ impl Reader<'_> {
         let batch = self.batch.take()?;
         let is_complete = batch.is_complete();
         match (step, batch.parts.into_iter().collect()) {
-            (Err(answer), _) | (_, Err(answer)) => self.step(Step::Line(answer)).await,
+            (Err(answer), _) | (_, Err(answer)) => self.step(PendingReply::Line(answer)).await,
             (Ok(step), Ok(messages)) if is_complete => {
                 self.writer.add_step(*step, messages);
                 self.submit_if_full().await
             }
-            _ => self.step(Step::line(Reply::BatchRefused { id: "-" })).await,
+            _ => self.step(PendingReply::line(Reply::BatchRefused { id: "-" })).await,
         }
     }
 
@@ -131,7 +131,7 @@ impl Reader<'_> {
         };
         batch.is_announced = true;
         let count = batch.count as u64;
-        self.step(Step::line(Reply::Batch { count })).await
+        self.step(PendingReply::line(Reply::Batch { count })).await
     }
 
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
@@ -149,7 +149,7 @@ impl Reader<'_> {
                 self.writer.publish(message);
                 self.submit_if_full().await
             }
-            (None, Err(answer)) => self.step(Step::Line(answer)).await,
+            (None, Err(answer)) => self.step(PendingReply::Line(answer)).await,
         }
     }
 
@@ -174,7 +174,7 @@ impl Reader<'_> {
         let mut finish = match batch.finish.transpose() {
             Ok(finish) => finish,
             Err(refusal) if is_valid => {
-                return self.step(Step::Line(refusal.repeat(batch.parts.len()))).await;
+                return self.step(PendingReply::Line(refusal.repeat(batch.parts.len()))).await;
             }
             Err(_) => None,
         };
@@ -194,9 +194,9 @@ impl Reader<'_> {
             return self.submit_if_full().await;
         }
         for part in batch.parts {
-            let answer = part.map_or_else(Step::Line, |message| {
+            let answer = part.map_or_else(PendingReply::Line, |message| {
                 let id = message.id().unwrap_or("-");
-                Step::line(Reply::BatchRefused { id })
+                PendingReply::line(Reply::BatchRefused { id })
             });
             self.step(answer).await?;
         }

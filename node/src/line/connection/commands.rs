@@ -16,9 +16,9 @@ use wiber_protocol::{
 
 use super::{Awaited, PENDING_STEPS, Reader};
 use crate::line::{
-    order::{Obstacle, Turn},
+    order::{AwaitedReplies, PendingEffect},
     refusals,
-    responder::Step,
+    responder::PendingReply,
 };
 
 /// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
@@ -38,7 +38,7 @@ impl Reader<'_> {
         let Line::Text(text) = line else {
             // Close the connection if its first line is too long. The line may belong to an HTTP request from a web
             // page, and the rest of the request may contain hidden commands.
-            let answer = Step::Line(answer_line(self.limits().long_line()));
+            let answer = PendingReply::Line(answer_line(self.limits().long_line()));
             if is_first || self.batch.is_some() {
                 return self.end_with(answer).await;
             }
@@ -92,7 +92,7 @@ impl Reader<'_> {
                 more(Box::pin(self.ask_about_people(step, text.len())).await)
             }
             Err(CommandError::Line(_)) if let Some(Err(error)) = ReadCommand::parse_before(&text) => {
-                more(self.step(Step::Line(error_line(error))).await)
+                more(self.step(PendingReply::Line(error_line(error))).await)
             }
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_stop(&text)).await),
             Err(CommandError::Line(_))
@@ -100,13 +100,13 @@ impl Reader<'_> {
                     || ReadCommand::parse_before(&text).is_some() =>
             {
                 let taken = Box::pin(self.ask(&text)).await;
-                self.note_turn(Some(Turn::Any));
+                self.note_turn(Some(PendingEffect::Any));
                 more(taken)
             }
-            Err(CommandError::Line(error)) => more(self.step(Step::Line(error_line(error))).await),
-            Ok(Command::Quit) => finish(self.step(Step::Quit).await),
+            Err(CommandError::Line(error)) => more(self.step(PendingReply::Line(error_line(error))).await),
+            Ok(Command::Quit) => finish(self.step(PendingReply::Quit).await),
             Ok(command) => {
-                let turn = Turn::of(&command);
+                let turn = PendingEffect::of(&command);
                 let taken = self.command(command, &text, only_own).await;
                 self.note_turn(turn);
                 more(taken)
@@ -157,14 +157,14 @@ impl Reader<'_> {
         more(self.take_publish(Err(error_line(wrong.error))).await)
     }
 
-    async fn pass(&mut self, obstacle: Obstacle) -> Option<()> {
+    async fn pass(&mut self, obstacle: AwaitedReplies) -> Option<()> {
         self.submit().await?;
         self.order.pass(obstacle).await;
         Some(())
     }
 
     /// Notes the turn of the last command. If that is still in the writer, it belongs to the next step.
-    pub(super) fn note_turn(&mut self, turn: Option<Turn>) {
+    pub(super) fn note_turn(&mut self, turn: Option<PendingEffect>) {
         if let Some(turn) = turn {
             self.order
                 .note(self.sent_steps + u64::from(!self.writer.is_empty()), turn);
@@ -180,13 +180,13 @@ impl Reader<'_> {
                 after,
                 detaches,
             }) => {
-                self.step(Step::Stop(Box::new((Key::group(topic, group), after, detaches))))
+                self.step(PendingReply::Stop(Box::new((Key::group(topic, group), after, detaches))))
                     .await?;
-                self.note_turn(Some(Turn::Any));
+                self.note_turn(Some(PendingEffect::Any));
                 Some(())
             }
             Err(LineError::Unknown) => self.ask_receipt(text).await,
-            Err(error) => self.step(Step::Line(error_line(error))).await,
+            Err(error) => self.step(PendingReply::Line(error_line(error))).await,
         }
     }
 
@@ -199,13 +199,13 @@ impl Reader<'_> {
                 group,
                 receipt,
             }) => {
-                let turn = receipt_offset(&receipt).map(Turn::Delivery);
-                self.step(Step::Receipt(Box::new((Key::group(topic, group), receipt))))
+                let turn = receipt_offset(&receipt).map(PendingEffect::Delivery);
+                self.step(PendingReply::Receipt(Box::new((Key::group(topic, group), receipt))))
                     .await?;
                 self.note_turn(turn);
                 Some(())
             }
-            Err(error) => self.step(Step::Line(error_line(error))).await,
+            Err(error) => self.step(PendingReply::Line(error_line(error))).await,
         }
     }
 
@@ -213,22 +213,22 @@ impl Reader<'_> {
     async fn ask_jobs(&mut self, parsed: Result<JobsCommand, LineError>, line_bytes: usize) -> Option<()> {
         let command = match parsed {
             Ok(command) => Box::new(command),
-            Err(error) => return self.step(Step::Line(error_line(error))).await,
+            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
         };
         if line_bytes > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
-        self.step(Step::Jobs(command)).await?;
-        self.note_turn(Some(Turn::Any));
+        self.step(PendingReply::Jobs(command)).await?;
+        self.note_turn(Some(PendingEffect::Any));
         Some(())
     }
 
-    async fn ask_about_people(&mut self, step: Step, bytes: usize) -> Option<()> {
+    async fn ask_about_people(&mut self, step: PendingReply, bytes: usize) -> Option<()> {
         if bytes > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
         self.step(step).await?;
-        self.note_turn(Some(Turn::Any));
+        self.note_turn(Some(PendingEffect::Any));
         Some(())
     }
 
@@ -237,10 +237,10 @@ impl Reader<'_> {
             self.await_answers().await?;
         }
         match parsed {
-            Ok(command) => self.step(Step::Schedule(command.into())).await?,
-            Err(error) => return self.step(Step::Line(error_line(error))).await,
+            Ok(command) => self.step(PendingReply::Schedule(command.into())).await?,
+            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
         }
-        self.note_turn(Some(Turn::Any));
+        self.note_turn(Some(PendingEffect::Any));
         Some(())
     }
 
@@ -259,13 +259,13 @@ impl Reader<'_> {
                 refusals::written(|out| reply.write(out))
             }
             Ok(ConnectionCommand::Revoke(names)) => {
-                self.step(Step::Revoke(names)).await?;
-                self.note_turn(Some(Turn::Any));
+                self.step(PendingReply::Revoke(names)).await?;
+                self.note_turn(Some(PendingEffect::Any));
                 return Some(());
             }
             Err(error) => error_line(error),
         };
-        self.step(Step::Line(answer)).await
+        self.step(PendingReply::Line(answer)).await
     }
 
     /// Handles the command of the line `text`. `only_own` is the option `--own` of a `CANCEL`. Returns `None` if the
@@ -274,7 +274,7 @@ impl Reader<'_> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
-                    .step(Step::Line(answer_line(self.limits().long_text())))
+                    .step(PendingReply::Line(answer_line(self.limits().long_text())))
                     .await;
             }
             Command::Pub {
@@ -334,7 +334,7 @@ impl Reader<'_> {
         };
         match written {
             Ok(()) => self.submit_if_full().await,
-            Err(error) => self.step(Step::Line(refusals::write(error))).await,
+            Err(error) => self.step(PendingReply::Line(refusals::write(error))).await,
         }
     }
 
@@ -349,7 +349,7 @@ impl Reader<'_> {
             None
         };
         match begun {
-            Some(begun) => self.step(Step::Pull(Box::new((begun, wait_ms)))).await,
+            Some(begun) => self.step(PendingReply::Pull(Box::new((begun, wait_ms)))).await,
             None => self.ask(text).await,
         }
     }
@@ -405,12 +405,12 @@ impl Reader<'_> {
         if text.len() > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
-        self.step(Step::Command(text.into())).await
+        self.step(PendingReply::Command(text.into())).await
     }
 
     /// Waits until the responder has answered all earlier commands. It has when it has taken an empty step.
     pub(super) async fn await_answers(&mut self) -> Option<()> {
-        self.step(Step::Line(Vec::new())).await?;
+        self.step(PendingReply::Line(Vec::new())).await?;
         self.steps.reserve_many(PENDING_STEPS).await.ok().map(drop)
     }
 
@@ -422,7 +422,7 @@ impl Reader<'_> {
     }
 
     /// Submits the collected records, then gives the next command's `step` to the responder.
-    pub(super) async fn step(&mut self, step: Step) -> Option<()> {
+    pub(super) async fn step(&mut self, step: PendingReply) -> Option<()> {
         self.submit().await?;
         self.sent_steps += 1;
         self.steps.send(step).await.ok()
@@ -435,18 +435,18 @@ impl Reader<'_> {
             // the client.
             let place = self.steps.reserve().await.ok()?;
             let submitted = self.writer.submit().await?;
-            place.send(Step::Publish(submitted, std::mem::take(&mut self.heads)));
+            place.send(PendingReply::Publish(submitted, std::mem::take(&mut self.heads)));
             self.sent_steps += 1;
         }
         Some(())
     }
 
     pub(super) async fn give_up(&mut self, error: LineError) -> Next {
-        self.end_with(Step::Line(error_line(error))).await
+        self.end_with(PendingReply::Line(error_line(error))).await
     }
 
     /// Refuses an open batch, sends a last answer and ends the connection.
-    pub(super) async fn end_with(&mut self, answer: Step) -> Next {
+    pub(super) async fn end_with(&mut self, answer: PendingReply) -> Next {
         match self.close_batch().await {
             Some(()) => finish(self.step(answer).await),
             None => Next::Drop,
@@ -472,12 +472,12 @@ fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
 }
 
 /// Parses a command about conversations or the users of an application. Returns `None` for another verb.
-fn step_about_people(line: &[u8]) -> Option<Step> {
+fn step_about_people(line: &[u8]) -> Option<PendingReply> {
     let step = match ConversationCommand::parse(line) {
-        Some(parsed) => parsed.map(|command| Step::Conversation(command.into())),
-        None => PeopleCommand::parse(line)?.map(|command| Step::People(command.into())),
+        Some(parsed) => parsed.map(|command| PendingReply::Conversation(command.into())),
+        None => PeopleCommand::parse(line)?.map(|command| PendingReply::People(command.into())),
     };
-    Some(step.unwrap_or_else(|error| Step::Line(error_line(error))))
+    Some(step.unwrap_or_else(|error| PendingReply::Line(error_line(error))))
 }
 
 pub(super) fn answer_line(text: String) -> Vec<u8> {

@@ -15,7 +15,7 @@ use super::{
     Awaited, Reader,
     commands::{LONG_COMMAND_BYTES, Next, error_line, more},
 };
-use crate::line::{order::Turn, refusals, responder::Step};
+use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
 /// Returns the released command that takes the same place in the order of a connection.
 fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
@@ -82,14 +82,14 @@ impl Reader<'_> {
                 return Box::pin(self.give_up(LineError::NOT_IN_BATCH)).await;
             }
             Err(wrong) if has_verb("FAIL") => {
-                return more(self.step(Step::Line(error_line(wrong.error))).await);
+                return more(self.step(PendingReply::Line(error_line(wrong.error))).await);
             }
             // Messages may follow a `DONE` or a `STEP`, and they must not be stored one by one.
             Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
             Ok(write) => write,
         };
         let like = counterpart(&write);
-        let turn = Turn::of(&like);
+        let turn = PendingEffect::of(&like);
         if self.await_turn(&like).await.is_none() {
             return Next::Drop;
         }
@@ -106,7 +106,7 @@ impl Reader<'_> {
             JobWrite::Fail(fail) | JobWrite::FailInJoin(fail, _) => {
                 let taken = match self.writer.fail(fail, join).await {
                     Ok(()) => self.submit_if_full().await,
-                    Err(error) => self.step(Step::Line(refusals::write(error))).await,
+                    Err(error) => self.step(PendingReply::Line(refusals::write(error))).await,
                 };
                 self.note_turn(turn);
                 more(taken)
@@ -162,7 +162,7 @@ impl Reader<'_> {
                 self.writer.acknowledge(finish);
                 self.submit_if_full().await?;
             }
-            (Err(refusal), None) => self.step(Step::Line(refusal)).await?,
+            (Err(refusal), None) => self.step(PendingReply::Line(refusal)).await?,
         }
         Some(())
     }
@@ -175,7 +175,7 @@ impl Reader<'_> {
     ) -> Option<()> {
         let request = match parsed {
             Ok(request) => request,
-            Err(error) => return self.step(Step::Line(error_line(error))).await,
+            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
         };
         // These requests must not hold up the next enqueue.
         let has_turn = !matches!(
@@ -192,8 +192,8 @@ impl Reader<'_> {
         if line_bytes > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
-        self.step(Step::Job(request.into())).await?;
-        self.note_turn(has_turn.then_some(Turn::Any));
+        self.step(PendingReply::Job(request.into())).await?;
+        self.note_turn(has_turn.then_some(PendingEffect::Any));
         Some(())
     }
 }

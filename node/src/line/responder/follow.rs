@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wiber_broker::{Following, platform::runtime, read::cursor::Next};
+use wiber_broker::{Following, platform::runtime, read::cursor::NextRead};
 use wiber_protocol::line::{KeySubscribeCommand, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
@@ -20,16 +20,16 @@ impl Responder<'_> {
         match self.wait(self.session.follow(request)).await? {
             Ok(following) => {
                 let reply = match following.next() {
-                    Next::Offset(next) => Reply::Subscribed {
+                    NextRead::Offset(next) => Reply::Subscribed {
                         topic,
                         next_offset: Some(next),
                     },
-                    Next::Table { first, last } => Reply::SubscribedTable {
+                    NextRead::Table { first, last } => Reply::SubscribedTable {
                         topic,
                         next_offset: first,
                         end: last,
                     },
-                    Next::After(logical_time) => Reply::SubscribedAfter {
+                    NextRead::After(logical_time) => Reply::SubscribedAfter {
                         pattern: topic,
                         logical_time,
                     },

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use tokio::sync::mpsc;
-use wiber_broker::{Named, Request, Submitted, Unavailable, write::PublishResult};
+use wiber_broker::{RecordNames, Request, Submitted, Unavailable, write::PublishResult};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     job::Stepped,
@@ -16,13 +16,13 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
 };
 
-use super::{Disconnected, Head, Queued, Responder};
+use super::{Disconnected, BatchStart, Queued, Responder};
 use crate::line::refusals;
 
 const TOPIC_BUSY: &str = "the topic is being deleted or restored, or has just had its last message, or too many purges are running: try again";
 
 /// A record after its commit: `((request, (topic, id)), outcome)`.
-type Answered<'a> = ((Option<&'a Request>, (&'a str, &'a str)), PublishOutcome);
+type CommittedRecord<'a> = ((Option<&'a Request>, (&'a str, &'a str)), PublishOutcome);
 
 impl Responder<'_> {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the
@@ -30,7 +30,7 @@ impl Responder<'_> {
     pub(super) async fn publish(
         &mut self,
         submitted: Submitted,
-        heads: &[Head],
+        heads: &[BatchStart],
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         let (named, result) = self
@@ -41,7 +41,7 @@ impl Responder<'_> {
         Ok(())
     }
 
-    fn answer_publishes(&mut self, named: &Named, mut heads: &[Head], result: PublishResult) {
+    fn answer_publishes(&mut self, named: &RecordNames, mut heads: &[BatchStart], result: PublishResult) {
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
             PublishResult::Forwarded(outcomes) => (outcomes, true),
@@ -106,7 +106,7 @@ impl Responder<'_> {
         &mut self,
         queue: &str,
         outcome: PublishOutcome,
-        messages: &[Answered<'_>],
+        messages: &[CommittedRecord<'_>],
         forwarded: bool,
     ) {
         // The first message with a refusal of its own is the cause, if the step has no other.
@@ -252,7 +252,7 @@ impl Responder<'_> {
         reply.write(&mut self.out);
     }
 
-    fn for_each<'a>(&mut self, named: &'a Named, mut heads: &[Head], reply: impl Fn(&'a str) -> Reply<'a>) {
+    fn for_each<'a>(&mut self, named: &'a RecordNames, mut heads: &[BatchStart], reply: impl Fn(&'a str) -> Reply<'a>) {
         let mut records = named.requests().zip(named.iter()).enumerate();
         while let Some((at, (request, (_, id)))) = records.next() {
             if let Some(Request::Step(_, count)) = request {
@@ -266,7 +266,7 @@ impl Responder<'_> {
     }
 
     /// Answers a `BATCH` line, if the first of `heads` begins with the record `at`.
-    fn answer_head(&mut self, heads: &mut &[Head], at: usize) {
+    fn answer_head(&mut self, heads: &mut &[BatchStart], at: usize) {
         if let [(first, count), later @ ..] = *heads
             && *first == at
         {

@@ -8,7 +8,7 @@ use wiber_broker::{
     Committed, Following, ReadError,
     budget::input::OrderPermit,
     read::{
-        cursor::{Cursor, Next, PAGE_BYTES},
+        cursor::{Cursor, NextRead, PAGE_BYTES},
         fetch::FetchError,
     },
 };
@@ -118,7 +118,7 @@ impl Subscription {
             ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
             if is_at_end {
                 ordered.wait(&mut cursor).await?;
-                if matches!(cursor.next(), Next::After(_)) {
+                if matches!(cursor.next(), NextRead::After(_)) {
                     self.pause(&mut counted_in).await;
                 }
             }

@@ -36,7 +36,7 @@ const ATTEMPTS: usize = 8;
 const NAMES_PER_PAGE: usize = 1_024;
 const INFOS_PER_PAGE: usize = 256;
 
-type Answered = Result<Value, ApiError>;
+type ApiResult = Result<Value, ApiError>;
 
 /// A client's request.
 pub(super) struct Call {
@@ -62,7 +62,7 @@ struct Api<'a> {
 
 /// How far a call has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum CallStage {
     Arrived,
     /// The client's earlier messages are committed.
     InTurn,
@@ -101,7 +101,7 @@ impl Call {
     }
 
     /// Handles the call if it is a pull for a known consumer that need not wait for a later stage. Returns whether it did.
-    pub(super) fn pull(&self, jetstream: &JetStream, session: &Session, stage: Stage) -> bool {
+    pub(super) fn pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
             .strip_prefix("CONSUMER.MSG.NEXT.")
@@ -112,7 +112,7 @@ impl Call {
         let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
         let allowed = match session.consumer(stream, name) {
             // Such a pull goes by the current filters, which this node may not know yet.
-            Err(Forbidden::Subjects { .. }) if stage != Stage::Current && does_not_wait() => return false,
+            Err(Forbidden::Subjects { .. }) if stage != CallStage::Current && does_not_wait() => return false,
             found => found.map_err(|reason| format!("403 {reason}")),
         };
         let pulled = allowed.and_then(|consumer| {
@@ -122,9 +122,9 @@ impl Call {
             let request = PullRequest::parse(&self.body)?;
             // The end of a pull with `no_wait` says that there are no more messages. If there are some, their commit confirms it.
             let is_ready = match stage {
-                Stage::Arrived => !request.no_wait,
-                Stage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
-                Stage::Current => true,
+                CallStage::Arrived => !request.no_wait,
+                CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
+                CallStage::Current => true,
             };
             if !is_ready {
                 return Ok(None);
@@ -135,7 +135,7 @@ impl Call {
                 &request,
                 &self.reply,
                 self.received,
-                stage == Stage::Current,
+                stage == CallStage::Current,
             )
             .map(Some)
         });
@@ -164,9 +164,9 @@ impl Call {
             body: &self.body,
         });
         let stage = if api.is_ok() {
-            Stage::Current
+            CallStage::Current
         } else {
-            Stage::Arrived
+            CallStage::Arrived
         };
         let parts: Vec<&str> = self.name.split('.').collect();
         let no_responders = || jetstream.answer_no_responders(&self.reply, &format!("$JS.API.{}", self.name));
@@ -239,7 +239,7 @@ fn kind(parts: &[&str]) -> String {
 }
 
 impl Api<'_> {
-    async fn dispatch_until_current(&self, parts: &[&str]) -> Answered {
+    async fn dispatch_until_current(&self, parts: &[&str]) -> ApiResult {
         for _ in 1..ATTEMPTS {
             match self.dispatch(parts).await {
                 Err(error) if error == ApiError::OUTDATED => {
@@ -251,7 +251,7 @@ impl Api<'_> {
         self.dispatch(parts).await
     }
 
-    async fn dispatch(&self, parts: &[&str]) -> Answered {
+    async fn dispatch(&self, parts: &[&str]) -> ApiResult {
         match *parts {
             ["INFO"] => Ok(self.account_info()),
             ["STREAM", "CREATE", stream] => self.create_stream(stream).await,
@@ -320,13 +320,13 @@ fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> 
 }
 
 /// Returns a page of a listing in the field `key`: the names, or their descriptions if the listing `is_full`.
-async fn page<'a, F: Future<Output = Answered>>(
+async fn page<'a, F: Future<Output = ApiResult>>(
     key: &str,
     names: &'a [Arc<str>],
     offset: usize,
     is_full: bool,
     describe: impl Fn(&'a str) -> F,
-) -> Answered {
+) -> ApiResult {
     let (limit, mut items) = (if is_full { INFOS_PER_PAGE } else { NAMES_PER_PAGE }, Vec::new());
     for name in names.iter().skip(offset).take(limit) {
         items.extend(if is_full {

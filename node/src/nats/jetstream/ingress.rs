@@ -17,7 +17,7 @@ use wiber_broker::{
 use super::{
     JetStream,
     api::Call,
-    pipeline::{self, Step},
+    pipeline::{self, QueuedRequest},
 };
 use crate::nats::op::{self, Limits, Op};
 
@@ -32,7 +32,7 @@ pub(in crate::nats) struct Ingress {
     /// Ends when the last request that defines or deletes a stream is answered.
     routing: Option<oneshot::Receiver<()>>,
     /// `None` until the client first uses `JetStream`.
-    steps: Option<mpsc::Sender<Step>>,
+    steps: Option<mpsc::Sender<QueuedRequest>>,
 }
 
 impl Ingress {
@@ -101,16 +101,16 @@ impl Ingress {
         let answer =
             |reply: &str, answer: Answer<'_>| jetstream.answer_publisher(reply, answer, &mut Vec::new());
         if let Some(batch) = self.publisher.take_batch(answer).await {
-            self.pass(Step::Batch(batch)).await;
+            self.pass(QueuedRequest::Batch(batch)).await;
         }
         if let Some(mut call) = self.call.take() {
             self.routing = call.watch_routing().or(self.routing.take());
             call.reserve(self.session()).await;
-            self.pass(Step::Call(call)).await;
+            self.pass(QueuedRequest::Call(call)).await;
         }
     }
 
-    async fn pass(&mut self, step: Step) {
+    async fn pass(&mut self, step: QueuedRequest) {
         let start = || pipeline::start(self.jetstream.clone(), self.publisher.session().clone());
         // The pipeline ends before its sender only when the node stops.
         drop(self.steps.get_or_insert_with(start).send(step).await);

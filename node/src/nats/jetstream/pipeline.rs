@@ -19,18 +19,18 @@ use wiber_broker::{
 };
 
 use self::{
-    intake::Intake,
+    intake::RequestQueue,
     order::{Scope, Unanswered},
 };
 use super::{
     JetStream,
-    api::{Call, Stage},
+    api::{Call, CallStage},
 };
 
 /// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
 const QUEUED_STEPS: usize = 64;
 
-pub(super) enum Step {
+pub(super) enum QueuedRequest {
     Batch(Batch),
     Call(Call),
 }
@@ -44,25 +44,25 @@ enum Started {
 }
 
 /// Starts the task. It ends when the returned sender is dropped and all steps are answered.
-pub(super) fn start(jetstream: Arc<JetStream>, session: Session) -> mpsc::Sender<Step> {
+pub(super) fn start(jetstream: Arc<JetStream>, session: Session) -> mpsc::Sender<QueuedRequest> {
     let (sender, steps) = mpsc::channel(QUEUED_STEPS);
     runtime::spawn(async move {
         let (started, waiting) = mpsc::channel(QUEUED_STEPS);
         tokio::join!(
-            submit(&jetstream, &session, Intake::new(steps), started),
+            submit(&jetstream, &session, RequestQueue::new(steps), started),
             Box::pin(answer(&jetstream, &session, waiting))
         );
     });
     sender
 }
 
-async fn submit(jetstream: &JetStream, session: &Session, mut steps: Intake, started: mpsc::Sender<Started>) {
+async fn submit(jetstream: &JetStream, session: &Session, mut steps: RequestQueue, started: mpsc::Sender<Started>) {
     // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
     let mut missed_deadline = None;
     let mut unanswered = Unanswered::default();
     while let Some(step) = steps.next().await {
         let step = match step {
-            Step::Batch(batch) => {
+            QueuedRequest::Batch(batch) => {
                 let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
                 unanswered.precede(&batch).await;
                 let submitted = batch.submit(session, until).await;
@@ -70,10 +70,10 @@ async fn submit(jetstream: &JetStream, session: &Session, mut steps: Intake, sta
                 Some(Started::Batch(submitted, steps.note_submitted()))
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
-            Step::Call(call) if !unanswered.has_change() && call.pull(jetstream, session, Stage::Arrived) => {
+            QueuedRequest::Call(call) if !unanswered.has_change() && call.pull(jetstream, session, CallStage::Arrived) => {
                 None
             }
-            Step::Call(call) => {
+            QueuedRequest::Call(call) => {
                 let done = Scope::of(&call.name).map(|scope| unanswered.note(scope));
                 Some(Started::Call(call, done))
             }
@@ -102,7 +102,7 @@ async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Rec
                     .await;
                 known = None;
             }
-            Started::Call(call, _) if call.pull(jetstream, session, Stage::InTurn) => {}
+            Started::Call(call, _) if call.pull(jetstream, session, CallStage::InTurn) => {}
             Started::Call(call, _done) => {
                 let streams = match known.filter(|known| known.is_current_at(call.received)) {
                     Some(streams) => Ok(streams),

@@ -6,7 +6,7 @@ use rand::seq::IteratorRandom as _;
 use tokio::sync::Notify;
 use wiber_broker::{observe::counters::count, platform::runtime};
 
-use super::{OBSERVER, Party, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
+use super::{OBSERVER, RemoteEnd, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
 use crate::nats::op::Message;
 
 impl Router {
@@ -58,8 +58,8 @@ impl Router {
             .flat_map(|(_, found)| &found.clients)
             .filter_map(|(id, _)| self.connections.get(id));
         let backlogs = parties.filter_map(|connection| match &connection.party {
-            Party::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
-            Party::Node(_) => None,
+            RemoteEnd::Client(outbox, _) => (!outbox.is_closed()).then(|| outbox.backlog()),
+            RemoteEnd::Node(_) => None,
         });
         backlogs
             .min()

@@ -9,7 +9,7 @@ use wiber_broker::{
 };
 use wiber_protocol::ids::RaftId;
 
-use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, Party, Router, Subscribers};
+use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, RemoteEnd, Router, Subscribers};
 use crate::nats::op::Message;
 
 /// The receivers of one message.
@@ -216,8 +216,8 @@ impl Router {
 
     pub(super) fn node_of(&self, (id, _): &Key) -> Option<RaftId> {
         match self.connections.get(id)?.party {
-            Party::Node(node) => Some(node),
-            Party::Client(..) => None,
+            RemoteEnd::Node(node) => Some(node),
+            RemoteEnd::Client(..) => None,
         }
     }
 
@@ -244,7 +244,7 @@ impl Router {
             let Some(connection) = self.connections.get_mut(id) else {
                 continue;
             };
-            let (Party::Client(outbox, options), Some(subscription)) =
+            let (RemoteEnd::Client(outbox, options), Some(subscription)) =
                 (&connection.party, connection.subscriptions.get_mut(sid))
             else {
                 continue;

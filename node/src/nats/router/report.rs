@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
-use super::{Connection, ConnectionId, Party, Router};
+use super::{Connection, ConnectionId, RemoteEnd, Router};
 
 /// Who a client is.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ impl Router {
 
     pub(in crate::nats) fn clients(&self) -> impl Iterator<Item = ClientReport<'_>> {
         self.connections.iter().filter_map(|(&id, connection)| {
-            let Party::Client(outbox, _) = &connection.party else {
+            let RemoteEnd::Client(outbox, _) = &connection.party else {
                 return None;
             };
             Some(ClientReport {
@@ -91,7 +91,7 @@ impl Router {
     pub(in crate::nats) fn node_count(&self) -> usize {
         self.connections
             .values()
-            .filter(|known| matches!(known.party, Party::Node(_)))
+            .filter(|known| matches!(known.party, RemoteEnd::Node(_)))
             .count()
     }
 }

@@ -1,6 +1,6 @@
 //! Decides whether messages may be stored, without changing the state.
 //!
-//! An atomic batch is stored whole or not at all, so all its records are checked first. `Claims` adds up the room that the
+//! An atomic batch is stored whole or not at all, so all its records are checked first. `NeededCapacity` adds up the room that the
 //! earlier records will need, so that the batch as a whole stays within the limits.
 
 use std::{
@@ -32,7 +32,7 @@ pub(super) struct Author<'a> {
 
 /// The capacity that an atomic batch needs so far: for each limit, the total over the records that are already checked.
 #[derive(Default)]
-pub(super) struct Claims<'a> {
+pub(super) struct NeededCapacity<'a> {
     /// Whether an atomic batch is being checked, rather than a single record.
     pub(super) is_batch: bool,
     /// Whether the record is a job's result for `results.<queue>`. A result counts towards the limit of ended jobs
@@ -56,7 +56,7 @@ pub(super) struct Claims<'a> {
     pub(super) subjects: BTreeMap<&'a str, u64>,
 }
 
-impl Claims<'_> {
+impl NeededCapacity<'_> {
     pub(super) fn of_result() -> Self {
         Self {
             is_result: true,
@@ -81,10 +81,10 @@ impl State {
         author: Option<Author<'a>>,
         is_optional: impl Fn(&Record) -> bool,
     ) -> Option<Vec<PublishOutcome>> {
-        let mut claims = Claims {
+        let mut claims = NeededCapacity {
             is_batch: true,
             author,
-            ..Claims::default()
+            ..NeededCapacity::default()
         };
         let mut ids = BTreeMap::new();
         let refusals = records.into_iter().map(|record| {
@@ -116,7 +116,7 @@ impl State {
 
     /// Returns the reason to refuse a message, or `None` to store it. The id is checked before conditions such as an
     /// expected offset. So a retry of a stored message is reported as a duplicate, not as a failed condition.
-    pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut Claims<'a>) -> Option<PublishOutcome> {
+    pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut NeededCapacity<'a>) -> Option<PublishOutcome> {
         let extras = record.extras();
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
@@ -227,7 +227,7 @@ impl State {
     }
 
     /// Adds one delayed record to `claims`. Returns whether the total stays within the cluster's limit.
-    pub(super) fn claim_delayed(&self, claims: &mut Claims<'_>) -> bool {
+    pub(super) fn claim_delayed(&self, claims: &mut NeededCapacity<'_>) -> bool {
         claims.delayed += 1;
         self.delayed.count() + claims.delayed
             <= self
@@ -240,7 +240,7 @@ impl State {
         &self,
         record: &'a Record,
         topic: Option<&Topic>,
-        claims: &mut Claims<'a>,
+        claims: &mut NeededCapacity<'a>,
     ) -> Option<PublishOutcome> {
         let (extras, limits) = (record.extras(), self.cluster_limits());
         let topic = topic.filter(|topic| topic.exists());
@@ -302,7 +302,7 @@ fn unmet_expectation(record: &Record, topic: Option<&Topic>) -> Option<PublishOu
 }
 
 /// Returns the size of the stored record that `record` replaces because of `keep_per_key`.
-fn displaced_bytes<'a>(record: &'a Record, topic: &Topic, claims: &mut Claims<'a>) -> Option<u64> {
+fn displaced_bytes<'a>(record: &'a Record, topic: &Topic, claims: &mut NeededCapacity<'a>) -> Option<u64> {
     let extras = record.extras();
     let (key, keep, table) = (
         extras.key.as_deref()?,
@@ -320,7 +320,7 @@ fn fits<'a>(
     record: &'a Record,
     topic: &Topic,
     displaced_bytes: Option<u64>,
-    claims: &mut Claims<'a>,
+    claims: &mut NeededCapacity<'a>,
 ) -> bool {
     let (bounds, size) = (topic.bounds(), record.stored_bytes() as u64);
     if bounds.discard == Discard::Old {

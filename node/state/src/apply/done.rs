@@ -20,7 +20,7 @@ use crate::{
     consumers::{Ended, is_pinned},
     mutant::{self, Mutant},
     sweeps::{Task, work_per_entry},
-    topic::Work,
+    topic::WorkBudget,
 };
 
 /// The topic description by which a queue's dead-letter topic is recognized. In such a topic, a record counts as ended
@@ -139,7 +139,7 @@ impl State {
     /// later deletion.
     pub(crate) fn retire_ended(&mut self) {
         self.follow_jobs();
-        let mut work = Work(4 * work_per_entry().0);
+        let mut work = WorkBudget(4 * work_per_entry().0);
         for (key, ended, offsets) in self.consumers.take_ended() {
             let name = &key.topic;
             let is_job = self.topics.get(name).is_some_and(|topic| !holds_letters(topic));
@@ -165,7 +165,7 @@ impl State {
         }
     }
 
-    fn keeps(&self, name: &Arc<str>, offset: u64, after: Option<&Key>, work: &mut Work) -> bool {
+    fn keeps(&self, name: &Arc<str>, offset: u64, after: Option<&Key>, work: &mut WorkBudget) -> bool {
         self.streams.tasks.has_schedule(name, offset)
             || (self.consumers.any_needs(&self.topics, name, offset, after, work)
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
@@ -218,7 +218,7 @@ impl State {
         name: &Arc<str>,
         offsets: &[u64],
         (ends, by): (bool, Option<&Key>),
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) {
         let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done()) else {
             return;
@@ -275,7 +275,7 @@ impl State {
             };
             let (name, lead_ms) = (name.clone(), topic.lead_ms(self.streams.time.downtime_ms));
             let (mut next, mut unneeded) = (0, Vec::new());
-            work.spend(Work::REMOVAL);
+            work.spend(WorkBudget::REMOVAL);
             while let Some((offset, is_stored)) = topic.next_ended(next).filter(|_| unneeded.len() < STEP) {
                 if is_stored && !is_short && !self.is_old(&name, topic, offset, lead_ms) {
                     break;
@@ -284,7 +284,7 @@ impl State {
                     unneeded.push(offset);
                 }
                 next = offset + 1;
-                work.spend(Work::REMOVAL);
+                work.spend(WorkBudget::REMOVAL);
                 if work.0 == 0 {
                     break;
                 }
@@ -311,7 +311,7 @@ impl State {
         name: &Arc<str>,
         next: &mut u64,
         owner: Option<&Key>,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) -> bool {
         let (mut ended, mut is_complete) = (Vec::new(), true);
         let group = owner.and_then(|key| self.consumers.get(key));
@@ -319,7 +319,7 @@ impl State {
         while let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done())
             && let Some(offset) = topic.next_stored(*next)
         {
-            is_complete = work.take(2 * Work::REMOVAL);
+            is_complete = work.take(2 * WorkBudget::REMOVAL);
             if !is_complete {
                 break;
             }

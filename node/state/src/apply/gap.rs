@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use crate::{State, jobs::Slot, shift::Shift};
+use crate::{State, jobs::Slot, shift::TimeShift};
 
 impl State {
     pub(crate) fn count_gap(&mut self, gap_ms: u64, trimmed: &mut Vec<Arc<str>>) {
-        let shift = Shift {
+        let shift = TimeShift {
             from_ms: gap_ms,
             to_ms: 0,
         };

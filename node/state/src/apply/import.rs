@@ -10,7 +10,7 @@ use wiber_protocol::{
     stream_op::StreamRefusal,
 };
 
-use super::admission::Claims;
+use super::admission::NeededCapacity;
 use crate::{
     Key, State, format_refusal,
     index::RecentRun,
@@ -34,7 +34,7 @@ impl State {
         let outcome = match imported {
             Imported::Gap => self.store_gap(record),
             Imported::Message { .. } => {
-                match self.exceeded_limit(record, self.topics.get(name), &mut Claims::default()) {
+                match self.exceeded_limit(record, self.topics.get(name), &mut NeededCapacity::default()) {
                     Some(refusal @ PublishOutcome::TooManyTracked) => return refusal,
                     _ => self.store(record),
                 }

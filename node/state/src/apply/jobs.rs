@@ -35,12 +35,12 @@ use wiber_protocol::{
     jobs::JobState,
 };
 
-pub(super) use self::notes::Answered;
+pub(super) use self::notes::AppliedAnswer;
 pub use self::steps::fingerprint;
 use crate::{
     State,
     consumers::{JobEvent, Key, Report},
-    jobs::{Card, End, Register, Run, Sighting, Signal, Slot, digest},
+    jobs::{Card, End, Register, StoredAttempt, VersionSighting, Signal, Slot, digest},
     mutant::{self, Mutant},
 };
 
@@ -98,18 +98,18 @@ impl State {
                 let version = worker.as_ref().and_then(|worker| worker.version.as_deref());
                 let host = worker.as_ref().and_then(|worker| worker.host.as_deref());
                 let member_ms = joined_ms.map(|ms| self.clock_ms.saturating_sub(ms));
-                let seen = version.map(|version| Sighting { version, member_ms });
+                let seen = version.map(|version| VersionSighting { version, member_ms });
                 let [worker, version, host] =
                     [name, version, host].map(|text| self.jobs.labels.acquire(text));
                 let card = self.start_run(
                     number,
                     slot,
-                    Run {
+                    StoredAttempt {
                         attempt,
                         worker,
                         version,
                         host,
-                        ..Run::default()
+                        ..StoredAttempt::default()
                     },
                 );
                 self.count_start(number, &card, due, seen);
@@ -174,14 +174,14 @@ impl State {
             })
     }
 
-    fn start_run(&mut self, number: u64, slot: Slot, run: Run) -> Card {
+    fn start_run(&mut self, number: u64, slot: Slot, run: StoredAttempt) -> Card {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
             // Trim the list to `KEPT_RUNS` before adding the new attempt, not after. If the job is never sent, the new
             // attempt is withdrawn, and the card must still have `KEPT_RUNS` earlier attempts.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
-            card.runs.push(Run {
+            card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),
                 ..run
             });
@@ -213,7 +213,7 @@ impl State {
         Key::queue(self.jobs.register(number).queue.clone())
     }
 
-    fn forget_run(&mut self, run: Option<Run>) {
+    fn forget_run(&mut self, run: Option<StoredAttempt>) {
         if let Some(run) = run {
             self.jobs.labels.release(run.worker);
             self.jobs.labels.release(run.version);

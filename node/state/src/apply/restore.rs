@@ -35,13 +35,13 @@ const ABORTED: PublishOutcome = PublishOutcome::NoSuchTopic;
 /// The refusal for a record that is malformed, or inconsistent with the earlier records of its restore.
 const UNFIT: PublishOutcome = PublishOutcome::Conflict;
 
-type Decided<T = ()> = Result<T, PublishOutcome>;
+type RestoreResult<T = ()> = Result<T, PublishOutcome>;
 
-fn require(holds: bool, refusal: PublishOutcome) -> Decided {
+fn require(holds: bool, refusal: PublishOutcome) -> RestoreResult {
     if holds { Ok(()) } else { Err(refusal) }
 }
 
-fn part_of(restored: &Restored) -> Decided<Part> {
+fn part_of(restored: &Restored) -> RestoreResult<Part> {
     Reader::new(restored.part.clone()).get("part").map_err(|_| UNFIT)
 }
 
@@ -107,7 +107,7 @@ impl State {
         token: u64,
         record: &Record,
         part: Part,
-    ) -> Decided<PublishOutcome> {
+    ) -> RestoreResult<PublishOutcome> {
         let name = &record.topic;
         let Some(restore) = self.restores.open.get(&token) else {
             let Part::Begin {
@@ -241,7 +241,7 @@ impl State {
         name: &Arc<str>,
         topics: BTreeMap<Arc<str>, Option<Stamp>>,
         replaces: bool,
-    ) -> Decided {
+    ) -> RestoreResult {
         let begun = Begun {
             log_index: self.now().log_index,
             clock_ms: self.clock_ms,

@@ -11,7 +11,7 @@ use wiber_protocol::{
     work_op::{WorkAction, WorkOp},
 };
 
-use super::admission::Claims;
+use super::admission::NeededCapacity;
 use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
@@ -66,7 +66,7 @@ impl State {
         {
             PublishOutcome::Schedule(ScheduleOutcome::Skipped)
         } else {
-            self.refusal(record, &mut Claims::default())
+            self.refusal(record, &mut NeededCapacity::default())
                 .unwrap_or_else(|| self.store(record))
         };
         let run = PastRun {

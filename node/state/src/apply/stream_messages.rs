@@ -9,10 +9,10 @@ use wiber_protocol::{
     topic_op::Discard,
 };
 
-use super::admission::Claims;
+use super::admission::NeededCapacity;
 use crate::{
     Command, LeaderAction, State, Topic,
-    topic::{Keys, Purge, Work},
+    topic::{Keys, Purge, WorkBudget},
 };
 
 /// Maximum number of keys that a wildcard may match, in a rollup or in the subject of an expected-sequence check. The
@@ -29,7 +29,7 @@ impl State {
         &self,
         record: &'a Record,
         message: &StreamMessage,
-        claims: &mut Claims<'a>,
+        claims: &mut NeededCapacity<'a>,
     ) -> Option<PublishOutcome> {
         let refused = |refusal| Some(PublishOutcome::Stream(refusal));
         let Some((stream, topic)) = self.stream(&record.topic) else {
@@ -184,7 +184,7 @@ impl State {
             && record.extras().imported().is_none()
             && self.topics.deletable(&record.topic).is_some()
         {
-            let (message, work) = ((&record.topic, offset), &mut Work(0));
+            let (message, work) = ((&record.topic, offset), &mut WorkBudget(0));
             self.streams
                 .delete_if_unwanted(message, None, &mut self.topics, &self.consumers, work);
         }

@@ -1,6 +1,6 @@
 //! Carries out the sweeps (`crate::sweeps`), which delete from topics, consumers and streams alike.
 //!
-//! A large deletion in one entry would delay all other writes. So each entry has a budget of `Work`, and a sweep that
+//! A large deletion in one entry would delay all other writes. So each entry has a budget of `WorkBudget`, and a sweep that
 //! exhausts the budget continues in later entries.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::{
     AdvisoryKind, Command, Key, State, Topic,
     mutant::{self, Mutant},
     sweeps::{Sweep, Task, Unfinished, least_work, small_records, work_per_entry},
-    topic::{Keys, Purge, Work},
+    topic::{Keys, Purge, WorkBudget},
 };
 
 /// The delay before a sweep updates a topic's consumers, if too many records were deleted to update them at once.
@@ -68,9 +68,9 @@ impl State {
         if let Task::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));
         }
-        let mut work = Work(self.sweeps.work.0.max(least_work().0));
+        let mut work = WorkBudget(self.sweeps.work.0.max(least_work().0));
         let is_complete = self.sweep_some(topic, &mut task, &mut work);
-        self.sweeps.work = Work(work.0.min(self.sweeps.work.0));
+        self.sweeps.work = WorkBudget(work.0.min(self.sweeps.work.0));
         if is_complete {
             return None;
         }
@@ -87,7 +87,7 @@ impl State {
     /// Continues the queued sweeps, within one entry's budget.
     pub(super) fn sweep(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let mut work = work_per_entry();
-        while work.take(Work::REMOVAL)
+        while work.take(WorkBudget::REMOVAL)
             && let Some(mut sweep) = self.sweeps.pop()
         {
             let before = self.records_of(&sweep.topic);
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Runs `task` until the budget `work` runs out. Returns whether the task is complete.
-    fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut Work) -> bool {
+    fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut WorkBudget) -> bool {
         match task {
             Task::Records(purge, has_consumers) => {
                 let filter_work = if self.format.at_least(4) {
@@ -271,7 +271,7 @@ impl State {
         if self.format.at_least(3) {
             return self.begin_sweep(name, task, self.next_index() - 1);
         }
-        self.sweep_some(name, &mut task, &mut Work(u64::MAX));
+        self.sweep_some(name, &mut task, &mut WorkBudget(u64::MAX));
         None
     }
 }

@@ -23,11 +23,11 @@ pub struct Outline {
     batch: Skimmed,
     log_id: LogId,
     base_offset: u64,
-    found: Found,
+    found: FoundRecords,
 }
 
 #[derive(Default)]
-struct Found {
+struct FoundRecords {
     /// `(position in the batch, Lamport time)` for each record of the topic.
     records: Vec<(usize, u64)>,
     /// The pieces, still without their checksums.
@@ -53,7 +53,7 @@ pub struct Pieces {
     all: Vec<Piece>,
 }
 
-impl Found {
+impl FoundRecords {
     /// Returns a callback that collects the topic's records and pieces in `self`. Call it once for each record,
     /// starting with the piece `first`. Its arguments are the record's Lamport stamp and byte range. Pass `None` as the
     /// range for a record of another topic.
@@ -87,7 +87,7 @@ impl Found {
 
 impl Outline {
     pub fn of(entry: &Entry, position: &Position, topic: &str) -> Result<Self, DecodeError> {
-        let mut found = Found::default();
+        let mut found = FoundRecords::default();
         let first = Piece {
             base_offset: position.base_offset,
             lamport_before: position.note.lamport_before,
@@ -153,7 +153,7 @@ impl Pieces {
         if crc32c::crc32c(&bytes) != piece.checksum {
             return None;
         }
-        let mut found = Found::default();
+        let mut found = FoundRecords::default();
         let batch = self.head.skim(bytes, found.visitor(piece, note)).ok()?;
         Some(Outline {
             batch,

@@ -26,15 +26,15 @@ pub(crate) use self::letters::is_pinned;
 use self::{
     by_filter::ByFilter,
     filters::Filters,
-    summary::{BUSY, Facts, PUSHING, Summary, WITH_MEMBERS},
+    summary::{BUSY, SummaryRow, PUSHING, Summary, WITH_MEMBERS},
 };
 use super::{
-    compat::Era,
+    compat::FormatRules,
     consumer::Consumer,
     context::{Context, Env},
     key::{Key, Kind},
     parts::reports::Report,
-    room::Room,
+    room::SharedCapacity,
     rules::counts::Ended,
 };
 use crate::{
@@ -42,7 +42,7 @@ use crate::{
     invariant::Checked,
     journal::{Changes, Journaled},
     sorted::recount,
-    topic::Work,
+    topic::WorkBudget,
 };
 
 /// Maximum number of groups and NATS consumers together.
@@ -90,7 +90,7 @@ impl Consumers {
         for (key, consumer) in all.iter() {
             consumers
                 .summary
-                .update(key, Facts::default(), Facts::of(key, consumer));
+                .update(key, SummaryRow::default(), SummaryRow::of(key, consumer));
             consumers.count(key, consumer, true);
         }
         consumers.summary.changed_pins.clear();
@@ -195,7 +195,7 @@ impl Consumers {
         self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
     }
 
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> SharedCapacity {
         self.summary.loads.room()
     }
 
@@ -236,13 +236,13 @@ impl Consumers {
     /// Adds a consumer whose name is free.
     pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
         self.summary
-            .update(&key, Facts::default(), Facts::of(&key, &consumer));
+            .update(&key, SummaryRow::default(), SummaryRow::of(&key, &consumer));
         self.count(&key, &consumer, true);
         self.report(&key, consumer.era, Report::Opened);
         self.all.insert(key, Arc::new(consumer));
     }
 
-    fn report(&mut self, key: &Key, era: Era, report: Report) {
+    fn report(&mut self, key: &Key, era: FormatRules, report: Report) {
         if key.is_queue() && era.records_jobs() {
             self.reports.push((key.topic.clone(), report));
         }
@@ -254,7 +254,7 @@ impl Consumers {
             return false;
         };
         self.summary
-            .update(key, Facts::of(key, &consumer), Facts::default());
+            .update(key, SummaryRow::of(key, &consumer), SummaryRow::default());
         self.count(key, &consumer, false);
         self.report(key, consumer.era, Report::Closed);
         if consumer.ledger.is_some() {
@@ -267,7 +267,7 @@ impl Consumers {
 
     /// Deletes a topic's consumers until the budget `work` runs out. The first 16 are deleted even without budget.
     /// Returns true if the topic has no consumer left.
-    pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
+    pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut WorkBudget) -> bool {
         const FEW: usize = 16;
         let (first, mut removed) = (Key::group(topic.clone(), ""), 0);
         while let Some((key, consumer)) = self
@@ -276,7 +276,7 @@ impl Consumers {
             .next()
             .filter(|(key, _)| key.topic == *topic)
         {
-            if !work.take(4 * Work::REMOVAL) && removed >= FEW {
+            if !work.take(4 * WorkBudget::REMOVAL) && removed >= FEW {
                 return false;
             }
             work.spend(consumer.pending_count());
@@ -362,7 +362,7 @@ impl Consumers {
         let count = self.all.len();
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
-            let old = Facts::of(key, consumer);
+            let old = SummaryRow::of(key, consumer);
             let (last_skip, definition) = (
                 consumer.backlog.skips().last_number(),
                 consumer.definition.clone(),
@@ -391,7 +391,7 @@ impl Consumers {
             if consumer.backlog.skips().last_number() != last_skip {
                 self.woken.extend(consumer.members().map(|member| member.token));
             }
-            self.summary.update(key, old, Facts::of(key, consumer));
+            self.summary.update(key, old, SummaryRow::of(key, consumer));
             result
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! An entry must always be applied by the rules of its own log format: a node applies it again after a restart, and
 //! nodes of older releases must get the same result. The rest of the engine is written for the newest format. Each
-//! difference is one method of [`Era`].
+//! difference is one method of [`FormatRules`].
 
 use super::job::Pending;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 
 /// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next era.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Era {
+pub(crate) enum FormatRules {
     /// In log format 2, this engine runs only NATS consumers. A consumer that is not replicated always stays in this
     /// era.
     #[default]
@@ -23,7 +23,7 @@ pub(crate) enum Era {
     Format6,
 }
 
-impl Era {
+impl FormatRules {
     pub(crate) fn of(format: Format) -> Self {
         match format.number {
             ..=2 => Self::Format2,

@@ -20,11 +20,11 @@ pub(crate) use self::{
     life::Receiver,
 };
 use super::{
-    compat::Era,
+    compat::FormatRules,
     context::Source,
     key::{Key, Kind},
     parts::{
-        backlog::Backlog, holders::Holders, ledger::Ledger, marks::Marks, nats::NatsState,
+        backlog::Backlog, holders::Holders, ledger::Ledger, marks::DeadLetterMarks, nats::NatsState,
         observers::Observers, pending::PendingJobs, progress::Progress, reports::Report,
     },
     room::Load,
@@ -41,10 +41,10 @@ pub struct Consumer {
     /// The log entry that last defined the consumer.
     pub revision: u64,
     pub definition: Arc<ConsumerDefinition>,
-    pub(super) era: Era,
+    pub(super) era: FormatRules,
     /// The time of a NATS consumer's last use, or of a group's last pull, by the replicated clock.
     pub active_ms: u64,
-    pub(super) pace: Pace,
+    pub(super) pace: DeliveryTiming,
 
     /// The jobs before their first delivery.
     pub(super) backlog: Backlog,
@@ -54,7 +54,7 @@ pub struct Consumer {
     pub(super) holders: Holders,
     /// The counts of ended jobs. `None` before log format 4.
     pub(super) ledger: Option<Box<Ledger>>,
-    pub(super) marks: Marks,
+    pub(super) marks: DeadLetterMarks,
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
@@ -64,7 +64,7 @@ pub struct Consumer {
 
 /// The fields that decide when a consumer next tries to deliver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Pace {
+pub(super) struct DeliveryTiming {
     /// The time at which a group must next try to deliver jobs, even if nothing else happens.
     pub wake_ms: Option<u64>,
     /// Whether some member could still take more jobs after the last round of deliveries. If so, a new record triggers
@@ -78,7 +78,7 @@ impl Consumer {
     /// Creates a NATS consumer that follows the rules of log format 2. Consumers that are not replicated use these
     /// rules.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
-        let mut consumer = Self::of_kind(Kind::Nats, Era::Format2, id, definition, start);
+        let mut consumer = Self::of_kind(Kind::Nats, FormatRules::Format2, id, definition, start);
         consumer.nats.created_us = created_us;
         consumer
     }
@@ -86,7 +86,7 @@ impl Consumer {
     /// Creates a consumer without a ledger.
     pub(super) fn of_kind(
         kind: Kind,
-        era: Era,
+        era: FormatRules,
         id: u64,
         definition: Arc<ConsumerDefinition>,
         start: ConsumerStart,
@@ -99,12 +99,12 @@ impl Consumer {
             revision: id,
             era,
             active_ms: 0,
-            pace: Pace::default(),
+            pace: DeliveryTiming::default(),
             backlog: Backlog::new(kind, era, definition.clone(), start),
             pending: PendingJobs::new(era, definition.max_deliveries()),
             holders: Holders::default(),
             ledger: None,
-            marks: Marks::default(),
+            marks: DeadLetterMarks::default(),
             progress,
             nats: NatsState::default(),
             observers: Observers::default(),

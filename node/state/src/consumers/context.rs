@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::jobs::JobState;
 
-use super::{job::Fate, room::Room};
+use super::{job::EndReason, room::SharedCapacity};
 use crate::{DeliveryTerms, Topic, Topics, now::Now};
 
 /// The parts of the state that consumers read: the topics, and the time and format of the current entry.
@@ -28,7 +28,7 @@ pub(crate) struct Context<'a> {
     /// Cluster time. It is used only for display.
     pub date_ms: u64,
     pub log_index: u64,
-    pub room: Room,
+    pub room: SharedCapacity,
     /// Whether the consumer is a queue's group and its jobs have cards.
     pub has_records: bool,
     /// The tokens of the members to wake after the entry, for example because they have received jobs.
@@ -55,15 +55,15 @@ impl<'a> Source<'a> {
 
     /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
     /// letter, if it had one. Call this only if that letter is already deleted as well.
-    pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
+    pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> EndReason {
         let state = match copy {
             Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),
             None => self.topic.fate_of(offset),
         };
         if state == JobState::Lost {
-            Fate::Lost
+            EndReason::Lost
         } else {
-            Fate::Purged
+            EndReason::Purged
         }
     }
 

@@ -48,7 +48,7 @@ impl Failure {
 
 /// The reason why a running job will end after its current attempt, instead of being delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum EndReason {
     /// A request has cancelled the job. The worker's answer cannot change that.
     Cancelled,
     /// The job's record is deleted, but the worker can still complete the job.
@@ -56,7 +56,7 @@ pub(crate) enum Fate {
     Lost,
 }
 
-impl Fate {
+impl EndReason {
     pub(crate) fn state(self) -> JobState {
         if self == Self::Lost {
             JobState::Lost
@@ -69,7 +69,7 @@ impl Fate {
 /// Whether a job has stored steps. Such a job needs a worker that supports steps, because another worker would repeat
 /// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Steps {
+pub(crate) enum StepUse {
     #[default]
     None,
     Stored,
@@ -80,7 +80,7 @@ pub(crate) enum Steps {
 
 /// Where a pending record is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PendingPlace {
     /// The job waits until its `due_ms`. A NATS consumer has no holders, so its delivered but unacknowledged messages
     /// are also in this state.
     #[default]
@@ -105,7 +105,7 @@ pub(crate) struct Pending {
     pub sequence: u64,
     /// When a waiting record is delivered again or becomes a dead letter.
     pub due_ms: u64,
-    pub place: Place,
+    pub place: PendingPlace,
     /// The delivery number that a receipt must carry to be accepted, or 0 if no receipt is valid.
     pub delivery: u64,
     /// The number that identifies the job's last holder. It is 0 before the first delivery. In a NATS consumer, it is
@@ -115,18 +115,18 @@ pub(crate) struct Pending {
     pub failure: Option<Failure>,
     /// How many members have crashed or disconnected while they held the job. See `LOSSES_TO_ISOLATE`.
     pub losses: u8,
-    pub fate: Option<Fate>,
-    pub steps: Steps,
+    pub fate: Option<EndReason>,
+    pub steps: StepUse,
     /// The job's lane, or 0 in a consumer without lanes.
     pub lane: LaneId,
-    /// The optional fields, see [`Rare`]. `None` while none of them is set.
-    pub rare: Option<Box<Rare>>,
+    /// The optional fields, see [`RareFields`]. `None` while none of them is set.
+    pub rare: Option<Box<RareFields>>,
 }
 
 /// The fields that most pending records lack. There can be millions of pending records, so these fields are allocated only
 /// when one is set. A [`Pending`] dereferences to this struct.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rare {
+pub(crate) struct RareFields {
     /// The job's key. Set only while the job holds the key's lock or waits for that lock.
     pub key: Option<Arc<str>>,
     /// The last error that a worker has reported.
@@ -136,29 +136,29 @@ pub(crate) struct Rare {
     pub terms: DeliveryTerms,
 }
 
-const NONE: &Rare = &Rare {
+const NONE: &RareFields = &RareFields {
     key: None,
     error: None,
     copy: None,
     terms: DeliveryTerms::NONE,
 };
 
-impl Rare {
+impl RareFields {
     pub(crate) fn boxed(self) -> Option<Box<Self>> {
         (self != *NONE).then(|| Box::new(self))
     }
 }
 
 impl Deref for Pending {
-    type Target = Rare;
+    type Target = RareFields;
 
-    fn deref(&self) -> &Rare {
+    fn deref(&self) -> &RareFields {
         self.rare.as_deref().unwrap_or(NONE)
     }
 }
 
 impl DerefMut for Pending {
-    fn deref_mut(&mut self) -> &mut Rare {
+    fn deref_mut(&mut self) -> &mut RareFields {
         self.rare.get_or_insert_default()
     }
 }
@@ -170,8 +170,8 @@ impl Pending {
 
     /// Returns whether a worker may be processing the job. This includes a worker whose node was lost.
     pub(crate) fn is_at_worker(&self) -> bool {
-        matches!(self.place, Place::Held | Place::Watched)
-            || (self.place == Place::Waiting && self.delivery > 0 && self.failure.is_none())
+        matches!(self.place, PendingPlace::Held | PendingPlace::Watched)
+            || (self.place == PendingPlace::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 
     /// Returns whether the job accepts a worker's answer. False for a rejected job, a parked job, and a redriven job
@@ -179,7 +179,7 @@ impl Pending {
     /// redrive. If `trusts_receipt` is set, a job with a receipt counts as delivered even if its attempt was excused.
     pub(crate) fn is_open(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
-        self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
+        self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
 
     /// Returns whether the job has crashed so many workers that it may go only to a holder without other jobs.
@@ -194,7 +194,7 @@ impl Pending {
     }
 
     pub(crate) fn is_asleep(&self) -> bool {
-        self.failure == Some(Failure::Sleeping) && self.place == Place::Waiting && self.fate.is_none()
+        self.failure == Some(Failure::Sleeping) && self.place == PendingPlace::Waiting && self.fate.is_none()
     }
 
     /// Returns whether the job sleeps, and holds the lock of its key or waits for it.
@@ -203,16 +203,16 @@ impl Pending {
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.fate == Some(Fate::Cancelled)
+        self.fate == Some(EndReason::Cancelled)
     }
 
     pub(crate) fn state(&self) -> JobState {
         match (self.place, self.fate) {
-            (Place::Parked, _) => JobState::Dead,
+            (PendingPlace::Parked, _) => JobState::Dead,
             (_, Some(fate)) if self.is_cancelled() || !self.is_at_worker() => fate.state(),
             _ if self.is_at_worker() => JobState::Running,
             _ if self.failure == Some(Failure::Woken) => JobState::Waiting,
-            (Place::Waiting | Place::Due, _) if self.attempts > 0 || self.failure.is_some() => {
+            (PendingPlace::Waiting | PendingPlace::Due, _) if self.attempts > 0 || self.failure.is_some() => {
                 JobState::Retrying
             }
             _ => JobState::Waiting,

@@ -42,7 +42,7 @@ pub(crate) struct Loads {
 
 /// The remaining capacity under the limits that all consumers share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct SharedCapacity {
     pending: u64,
     /// The limit of retrying jobs for each group. A group that reaches it delivers only retries, and no new jobs.
     retrying: u64,
@@ -57,7 +57,7 @@ pub(crate) struct Room {
 pub(crate) struct LaneRoom {
     /// Whether the consumer may deliver new jobs, as opposed to only retries.
     pub takes_new: bool,
-    /// The consumer's number of retrying jobs, if it has reached the limit `Room::retrying`. `None` below that limit.
+    /// The consumer's number of retrying jobs, if it has reached the limit `SharedCapacity::retrying`. `None` below that limit.
     pub crowding: Option<u64>,
 }
 
@@ -83,9 +83,9 @@ impl Loads {
         self.sum.sleeping
     }
 
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> SharedCapacity {
         let most = || self.steps.last_key_value().map_or(1, |(count, _)| *count);
-        Room {
+        SharedCapacity {
             pending: MAX_PENDING.saturating_sub(self.sum.pending),
             retrying: match self.sum.retrying {
                 ..MAX_RETRYING => u64::MAX,
@@ -98,7 +98,7 @@ impl Loads {
     }
 }
 
-impl Room {
+impl SharedCapacity {
     /// Returns how many more records may become pending in a consumer. `load` is its current use, and `max_pending` its
     /// own limit.
     pub(crate) fn for_new(self, load: Load, max_pending: u64) -> u64 {

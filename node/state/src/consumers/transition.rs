@@ -19,7 +19,7 @@
 
 use wiber_protocol::jobs::JobState;
 
-use super::job::{Failure, Fate, LOSSES_TO_ISOLATE, LaneId, Pending, Place, Steps};
+use super::job::{Failure, EndReason, LOSSES_TO_ISOLATE, LaneId, Pending, PendingPlace, StepUse};
 use crate::mutant::{self, Mutant};
 
 /// Something that happens to a pending job. Each `due_ms` is the time of the replicated clock from which the job can be delivered
@@ -101,7 +101,7 @@ pub(crate) enum Transition<'a> {
     },
     /// The job has stored its first step.
     Stepped,
-    /// The job is set aside, because it needs a worker that supports steps and none has room (see [`Steps::SetAside`]).
+    /// The job is set aside, because it needs a worker that supports steps and none has room (see [`StepUse::SetAside`]).
     /// `Recalled` undoes this.
     SetAside,
     Recalled,
@@ -126,9 +126,9 @@ pub(crate) enum Transition<'a> {
     // The following transitions concern a job that will not be delivered again.
     /// The job is cancelled or purged. A running job keeps its key locked and counts for `max_running` until the
     /// attempt ends.
-    Doomed(Fate),
+    Doomed(EndReason),
     /// Like `Doomed`, because the job's record is deleted. The job's error is removed, too.
-    Deleted(Fate),
+    Deleted(EndReason),
     /// The last attempt of a cancelled or deleted job is over, so its receipt expires.
     Lapsed,
 
@@ -202,7 +202,7 @@ impl Transition<'_> {
             } => {
                 (job.attempts, job.failure, job.delivery) = (job.attempts + 1, None, delivery);
                 if holder > 0 {
-                    (job.place, job.holder) = (Place::Held, holder);
+                    (job.place, job.holder) = (PendingPlace::Held, holder);
                 } else {
                     job.due_ms = due_ms;
                 }
@@ -220,15 +220,15 @@ impl Transition<'_> {
             Self::Slept { due_ms } => {
                 job.fail(Failure::Sleeping, due_ms, 0);
                 job.return_attempt();
-                (job.delivery, job.steps) = (0, Steps::Stored);
+                (job.delivery, job.steps) = (0, StepUse::Stored);
                 if job.error.is_some() {
                     job.error = None;
                 }
             }
             Self::Revived { due_ms } => {
                 (job.failure, job.due_ms) = (None, due_ms);
-                if job.steps == Steps::SetAside {
-                    job.steps = Steps::Stored;
+                if job.steps == StepUse::SetAside {
+                    job.steps = StepUse::Stored;
                 }
             }
             Self::Stopped => job.failure = Some(Failure::Nacked),
@@ -257,13 +257,13 @@ impl Transition<'_> {
                 job.due_ms = due_ms;
             }
             Self::Woken { due_ms } => job.fail(Failure::Woken, due_ms, 0),
-            Self::Stepped | Self::Recalled => job.steps = Steps::Stored,
-            Self::SetAside => job.steps = Steps::SetAside,
+            Self::Stepped | Self::Recalled => job.steps = StepUse::Stored,
+            Self::SetAside => job.steps = StepUse::SetAside,
             Self::Cleared => job.losses = 0,
-            Self::Queued => job.place = Place::Queued,
-            Self::Unqueued { due_ms } => (job.place, job.due_ms) = (Place::Waiting, due_ms),
-            Self::Unlocked => (job.place, job.key) = (Place::Waiting, None),
-            Self::Ready => job.place = Place::Due,
+            Self::Queued => job.place = PendingPlace::Queued,
+            Self::Unqueued { due_ms } => (job.place, job.due_ms) = (PendingPlace::Waiting, due_ms),
+            Self::Unlocked => (job.place, job.key) = (PendingPlace::Waiting, None),
+            Self::Ready => job.place = PendingPlace::Due,
             Self::Returned => {}
             Self::Sorted(lane) => job.lane = lane,
 
@@ -271,7 +271,7 @@ impl Transition<'_> {
             Self::Deleted(fate) => (job.fate, job.error) = (Some(fate), None),
             Self::Lapsed => job.delivery = 0,
 
-            Self::Dead { letter, parks: true } => (job.place, job.copy) = (Place::Parked, Some(letter)),
+            Self::Dead { letter, parks: true } => (job.place, job.copy) = (PendingPlace::Parked, Some(letter)),
             Self::Acknowledged
             | Self::Terminated
             | Self::Dead { parks: false, .. }

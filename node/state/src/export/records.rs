@@ -20,10 +20,10 @@ use wiber_protocol::{
 use super::Export;
 use crate::{
     Due, Topic,
-    jobs::{Card, Link, Packed, Phase, Slot, Stage},
+    jobs::{Card, ParentLink, Packed, Phase, Slot, StepStage},
     mutant::{self, Mutant},
     restores::{Message, Part},
-    shift::Shift,
+    shift::TimeShift,
 };
 
 /// A batch ends at this size or at [`batch_records`], so that other clients wait only briefly behind it.
@@ -44,7 +44,7 @@ pub enum Address {
 }
 
 /// Reads from the backup, and writes to the cluster.
-pub trait Carrier {
+pub trait RestoreIo {
     type Error;
 
     fn load(&mut self, topic: &str, address: Address) -> Result<Record, Self::Error>;
@@ -57,7 +57,7 @@ struct Writer<'a, C> {
     carrier: &'a mut C,
     token: u64,
     next: u64,
-    shift: Shift,
+    shift: TimeShift,
     /// Maps each join's id in the backup to its id in the restored data.
     joins: BTreeMap<u64, u64>,
     batch: Vec<Record>,
@@ -114,7 +114,7 @@ impl Export {
     }
 
     /// Sends the rest of the restore, after the cluster has applied the record from `begin`.
-    pub fn send<C: Carrier>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
+    pub fn send<C: RestoreIo>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
         let (state, queues) = (&self.state, self.queues());
         let joins = state
             .jobs
@@ -129,7 +129,7 @@ impl Export {
             carrier,
             token,
             next: 1,
-            shift: Shift {
+            shift: TimeShift {
                 from_ms: state.clock_ms,
                 to_ms: begun.clock_ms,
             },
@@ -183,7 +183,7 @@ impl Export {
     }
 }
 
-impl<C: Carrier> Writer<'_, C> {
+impl<C: RestoreIo> Writer<'_, C> {
     fn add(&mut self, topic: &Arc<str>, part: &Part) -> Result<(), C::Error> {
         self.add_with(Record::default(), topic, part)
     }
@@ -231,7 +231,7 @@ impl<C: Carrier> Writer<'_, C> {
 
     fn add_messages(&mut self, old: &Arc<str>, new: &Arc<str>, topic: &Topic) -> Result<(), C::Error> {
         let from_ms = self.shift.from_ms + topic.lead_ms(self.export.state.streams.time.downtime_ms);
-        let shift = Shift {
+        let shift = TimeShift {
             from_ms,
             ..self.shift
         };
@@ -301,13 +301,13 @@ impl<C: Carrier> Writer<'_, C> {
         carrying: impl FnOnce(Packed) -> (Record, Part),
     ) -> Result<(), C::Error> {
         card.parent = card.parent.and_then(|link| {
-            Some(Link {
+            Some(ParentLink {
                 join: *self.joins.get(&link.join)?,
                 ..link
             })
         });
         for step in &mut card.steps {
-            if let Stage::Join { id } = &mut step.stage {
+            if let StepStage::Join { id } = &mut step.stage {
                 *id = self.joins[id];
             }
         }

@@ -4,7 +4,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-/// Maximum number of rows in the list [`Recent`]. Beyond this limit, the oldest row is removed.
+/// Maximum number of rows in the list [`RecentTopics`]. Beyond this limit, the oldest row is removed.
 const ROWS: usize = 16_384;
 
 /// A topic's records in one log entry.
@@ -18,13 +18,13 @@ pub(crate) struct RecentRun {
 
 /// The topics of the newest log entries, one row for each entry and topic.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentTopics {
     rows: VecDeque<RecentRun>,
     /// Rows before this log index may be missing.
     from: u64,
 }
 
-impl Recent {
+impl RecentTopics {
     /// Creates an empty list for the log entries from the index `from` on.
     pub(crate) fn starting_at(from: u64) -> Self {
         Self {
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn entries_with_removed_rows_are_not_returned() {
-        let mut recent = Recent::starting_at(5);
+        let mut recent = RecentTopics::starting_at(5);
         let last = 5 + ROWS as u64;
         for row in 0..2 * (last - 5) {
             recent.push(RecentRun {
@@ -72,6 +72,6 @@ mod tests {
         assert_eq!(count(last - 1), Some(2));
         let first_kept = last - ROWS as u64 / 2;
         assert_eq!((count(first_kept), count(first_kept - 1)), (Some(ROWS), None));
-        assert_eq!(Recent::starting_at(5).rows_from(4).map(Iterator::count), None);
+        assert_eq!(RecentTopics::starting_at(5).rows_from(4).map(Iterator::count), None);
     }
 }

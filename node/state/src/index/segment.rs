@@ -18,7 +18,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::DecodeError;
 
-use super::recent::Recent;
+use super::recent::RecentTopics;
 use crate::{
     Checkpoint, Delta, Remembered, RunRange, SegmentMeta, SegmentRange, WindowLimits, consumers, extent::Run,
     sorted::partition_point,
@@ -85,7 +85,7 @@ pub(crate) struct GrowingSegment {
 
     /// The number of rows that this segment's records have added to the tables of topics (`table.rs`).
     pub rows: usize,
-    pub recent: Recent,
+    pub recent: RecentTopics,
     /// For each log entry, the Lamport time of the last record before the entry.
     lamport_before: Vec<u64>,
     /// `(log index, position in the batch)` for each record that was given no offset.
@@ -97,7 +97,7 @@ impl GrowingSegment {
     pub(crate) fn starting_at(first_index: u64) -> Self {
         Self {
             first_index,
-            recent: Recent::starting_at(first_index),
+            recent: RecentTopics::starting_at(first_index),
             ..Self::default()
         }
     }
@@ -121,7 +121,7 @@ impl GrowingSegment {
     pub(crate) fn push(&mut self, log_index: u64, entry_bytes: u64, lamport_before: u64) {
         if self.is_empty() {
             self.first_index = log_index;
-            self.recent = Recent::starting_at(log_index);
+            self.recent = RecentTopics::starting_at(log_index);
         }
         assert_eq!(
             log_index,

@@ -11,7 +11,7 @@ use wiber_protocol::{
 
 use super::{
     labels::Label,
-    step::{Advance, Link, Step},
+    step::{ReportedProgress, ParentLink, StoredStep},
 };
 use crate::delayed::Due;
 
@@ -39,23 +39,23 @@ pub(crate) struct Card {
     pub is_enqueued: bool,
     /// How long the result is kept after the job's end, or 0 if the producer has not asked for a result.
     pub keep_result_ms: u64,
-    pub runs: Vec<Run>,
+    pub runs: Vec<StoredAttempt>,
     pub end: Option<End>,
     /// For a job whose delay has ended: `(number of its former delayed slot, milliseconds from the enqueue until it got
     /// its offset)`.
     pub release: Option<(u64, u64)>,
-    pub claim: Option<Claim>,
+    pub claim: Option<UniqueClaim>,
     /// The offset of the job's newest dead letter.
     pub letter: Option<u64>,
     /// The steps and the signals, in the order in which they were stored.
-    pub steps: Vec<Step>,
-    pub progress: Option<Advance>,
-    pub parent: Option<Link>,
+    pub steps: Vec<StoredStep>,
+    pub progress: Option<ReportedProgress>,
+    pub parent: Option<ParentLink>,
 }
 
 /// One attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct StoredAttempt {
     pub attempt: u64,
     pub worker: Label,
     pub version: Label,
@@ -130,7 +130,7 @@ pub enum StoredResult {
 
 /// A job's claim to a unique name. The claim is released when the job ends, so a name cannot stay locked by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct UniqueClaim {
     /// The digest of the name.
     pub name: (u64, u64),
     /// The time of the enqueue, by the replicated clock. A job that replaces another job inherits this time.
@@ -144,12 +144,12 @@ pub(crate) struct Claim {
 wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
-    struct Run { attempt, worker, version, host, start_ms, end, error }
+    struct StoredAttempt { attempt, worker, version, host, start_ms, end, error }
     struct End { state, clock_ms, date_ms, result, key, cancellation, crash }
     enum Cancellation { 0 => Plain, 1 => ReplacedBy(id), 2 => Kill }
     struct Crash { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom, 4 => EmptyNote(offset) }
-    struct Claim { name, series_ms, deadline_ms, held }
+    struct UniqueClaim { name, series_ms, deadline_ms, held }
     enum Due { 0 => ClockMs(ms), 1 => ClusterUs(us) }
 }
 

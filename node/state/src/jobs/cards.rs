@@ -10,8 +10,8 @@ use std::{
 
 use super::{
     card::{Card, Slot},
-    finder::Finder,
-    page::{Page, Times},
+    finder::IdIndex,
+    page::{Page, PageTimers},
 };
 use crate::{invariant::Invariant, journal::Journaled, mutant, sorted::reindex};
 
@@ -21,16 +21,16 @@ pub(crate) type PageKey = (u64, Slot);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cards {
     pub(super) pages: Journaled<PageKey, Arc<Page>>,
-    finder: Finder,
+    finder: IdIndex,
     indexes: Indexes,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Indexes {
-    /// The pages, sorted by the `finished_ms` of their [`Times`]. `by_due` sorts them by `due_ms`.
+    /// The pages, sorted by the `finished_ms` of their [`PageTimers`]. `by_due` sorts them by `due_ms`.
     by_finish: BTreeSet<(u64, PageKey)>,
     by_due: BTreeSet<(u64, PageKey)>,
-    /// The cards, indexed by unique name. This and the next three indexes each use one field of [`Facts`].
+    /// The cards, indexed by unique name. This and the next three indexes each use one field of [`IndexedValues`].
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
@@ -46,7 +46,7 @@ struct Indexes {
 
 /// The values under which a card is indexed and counted. Each edit compares the old values with the new ones.
 #[derive(Clone, Copy, Default)]
-struct Facts {
+struct IndexedValues {
     name: Option<(u64, u64)>,
     key: Option<u64>,
     /// `(register number, offset of the dead letter)`. The fields `name` and `key` omit the register number, because it
@@ -60,7 +60,7 @@ struct Facts {
     open_steps: u64,
 }
 
-impl Facts {
+impl IndexedValues {
     fn of(number: u64, card: &Card) -> Self {
         let steps = card.steps.len() as u64;
         let (finished, open_steps) = card.finished_ms().map_or((0, steps), |_| (1 + steps, 0));
@@ -79,7 +79,7 @@ impl Facts {
 }
 
 impl Indexes {
-    fn follow_card(&mut self, slot: Slot, old: Facts, new: Facts) {
+    fn follow_card(&mut self, slot: Slot, old: IndexedValues, new: IndexedValues) {
         reindex(&mut self.names, &slot, old.name, new.name);
         reindex(&mut self.keys, &slot.number(), old.key, new.key);
         reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
@@ -91,7 +91,7 @@ impl Indexes {
     }
 
     /// Reindexes a changed page. `old` and `new` are its `(times, size in bytes)` before and after the change.
-    fn follow_page(&mut self, key: PageKey, old: (Times, usize), new: (Times, usize)) {
+    fn follow_page(&mut self, key: PageKey, old: (PageTimers, usize), new: (PageTimers, usize)) {
         reindex(&mut self.by_finish, &key, old.0.finished_ms, new.0.finished_ms);
         reindex(&mut self.by_due, &key, old.0.due_ms, new.0.due_ms);
         self.bytes = self.bytes + new.1
@@ -103,9 +103,9 @@ impl Indexes {
     }
 }
 
-fn measure(page: &Page) -> (Times, usize) {
+fn measure(page: &Page) -> (PageTimers, usize) {
     if page.is_empty() {
-        (Times::default(), 0)
+        (PageTimers::default(), 0)
     } else {
         (page.times, page.size_bytes())
     }
@@ -263,12 +263,12 @@ impl Cards {
     pub(crate) fn edit(&mut self, number: u64, slot: Slot, change: impl FnOnce(&mut Card)) -> Option<Card> {
         let (old, card) = self.edit_page((number, slot.page()), |page| {
             let mut card = page.get(slot)?;
-            let old = Facts::of(number, &card);
+            let old = IndexedValues::of(number, &card);
             change(&mut card);
             page.set(slot, Some(&card));
             Some((old, card))
         })??;
-        self.indexes.follow_card(slot, old, Facts::of(number, &card));
+        self.indexes.follow_card(slot, old, IndexedValues::of(number, &card));
         Some(card)
     }
 
@@ -280,7 +280,7 @@ impl Cards {
         Some(card)
     }
 
-    pub(crate) fn change_times(&mut self, key: PageKey, change: impl FnOnce(Times) -> Times) {
+    pub(crate) fn change_times(&mut self, key: PageKey, change: impl FnOnce(PageTimers) -> PageTimers) {
         // Edit the page only if its times change, because every edited page is saved again.
         if let Some(old) = self.pages.get(&key).map(|page| page.times)
             && let new = change(old)
@@ -313,7 +313,7 @@ impl Cards {
         if card.release.is_some() {
             self.finder.set((number, card.serial(slot)), slot, adds);
         }
-        let (none, facts) = (Facts::default(), Facts::of(number, card));
+        let (none, facts) = (IndexedValues::default(), IndexedValues::of(number, card));
         let (old, new) = if adds { (none, facts) } else { (facts, none) };
         self.indexes.follow_card(slot, old, new);
     }

@@ -14,7 +14,7 @@ use wiber_protocol::job::{Bucket, MAX_FIGURE_ROWS, MAX_NAMES, MAX_NAMES_OF_QUEUE
 pub use self::row::{HISTOGRAM_BOUNDS_MS, NameTotals};
 pub(crate) use self::{
     row::Row,
-    versions::{Sighting, Versions, short_version},
+    versions::{VersionSighting, Versions, short_version},
 };
 use crate::{
     Invariant,
@@ -98,7 +98,7 @@ impl Figures {
     pub(crate) fn note_version(
         &mut self,
         number: u64,
-        seen: Sighting<'_>,
+        seen: VersionSighting<'_>,
         now: Now,
         is_present: impl Fn(&str) -> bool,
     ) {

@@ -18,7 +18,7 @@ const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Finder {
+pub(super) struct IdIndex {
     hasher: DefaultHashBuilder,
     /// The shards of the index. They are allocated on first use.
     tables: Vec<HashTable<u64>>,
@@ -29,7 +29,7 @@ fn placing(entry: u64) -> u64 {
     (entry >> SLOT_BITS).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-impl Finder {
+impl IdIndex {
     /// Returns `(index of the table, entry)` for mapping `name` to `slot`.
     fn entry(&self, name: impl Hash, slot: Slot) -> (usize, u64) {
         let hash = self.hasher.hash_one(name);

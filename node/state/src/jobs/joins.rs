@@ -18,7 +18,7 @@ use wiber_protocol::{
     put, wire,
 };
 
-use super::step::Link;
+use super::step::ParentLink;
 use crate::{
     journal::Journaled,
     mutant::{self, Mutant},
@@ -42,7 +42,7 @@ pub(crate) struct Join {
     pub is_complete: bool,
     /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
-    pub chore: Option<Chore>,
+    pub chore: Option<JoinTask>,
     pub outcome: Outcome,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum Phase {
 /// update. After the last child, the chore removes the join if the parent is gone. Otherwise it wakes the parent if all
 /// children have ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Chore {
+pub(crate) struct JoinTask {
     pub next: u64,
     pub due_ms: u64,
 }
@@ -94,7 +94,7 @@ pub(crate) struct Child {
 
 wire! { Compact:
     struct Outcome { date_ms, is_blamed, is_retry_due }
-    struct Chore { next, due_ms }
+    struct JoinTask { next, due_ms }
 }
 
 /// The flag for [`Child::is_keyless`], above the bits of the print.
@@ -170,14 +170,14 @@ pub(crate) struct Joins {
     chores: BTreeSet<(u64, u64)>,
     children: u64,
     open_children: u64,
-    keyed: Keyed,
+    keyed: KeyedChildCounts,
 }
 
 /// For each register, the number of kept children that may have a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Keyed(BTreeMap<u64, usize>);
+struct KeyedChildCounts(BTreeMap<u64, usize>);
 
-impl Keyed {
+impl KeyedChildCounts {
     fn count(&mut self, children: &[Child], adds: bool) {
         let runs = children.chunk_by(|a, b| (a.number, a.is_keyless) == (b.number, b.is_keyless));
         for run in runs.filter(|run| !run[0].is_keyless) {
@@ -216,14 +216,14 @@ impl Child {
     pub(crate) const ANY_PRINT: u32 = 0;
 }
 
-impl Chore {
+impl JoinTask {
     /// The `due_ms` of a restored chore that must not run until the groups have been restored too.
     pub(crate) const HELD: u64 = u64::MAX;
 }
 
 impl Join {
     pub(crate) fn release_chore(&mut self) {
-        if let Some(chore) = self.chore.as_mut().filter(|chore| chore.due_ms == Chore::HELD) {
+        if let Some(chore) = self.chore.as_mut().filter(|chore| chore.due_ms == JoinTask::HELD) {
             chore.due_ms = 0;
         }
     }
@@ -253,7 +253,7 @@ impl Join {
     /// Schedules a chore that visits no child, and only wakes the parent or removes the join. Does nothing if a chore
     /// exists.
     pub(crate) fn conclude(&mut self) {
-        self.chore.get_or_insert(Chore {
+        self.chore.get_or_insert(JoinTask {
             next: self.counts.total,
             due_ms: 0,
         });
@@ -307,7 +307,7 @@ impl Joins {
 
     /// Returns `(due time, join id)` of the earliest chore.
     pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
-        self.chores.first().copied().filter(|(ms, _)| *ms != Chore::HELD)
+        self.chores.first().copied().filter(|(ms, _)| *ms != JoinTask::HELD)
     }
 
     /// Returns `(position, child)` for the children of the join `id`, starting at the position `from`.
@@ -356,7 +356,7 @@ impl Joins {
     }
 
     /// Puts an open child in the place of another. The join must not be final.
-    pub(crate) fn replace(&mut self, link: Link, child: Child) {
+    pub(crate) fn replace(&mut self, link: ParentLink, child: Child) {
         self.note_end(link, None);
         let old = self
             .pages
@@ -370,7 +370,7 @@ impl Joins {
     }
 
     /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
-    pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
+    pub(crate) fn note_end(&mut self, link: ParentLink, end: Option<JobState>) {
         // Check the position too, because an aborted restore can leave a join without some of its children.
         if self
             .get(link.join)
@@ -403,7 +403,7 @@ impl Joins {
             let kept = join.keeps_children();
             join.phase = phase;
             if retries || kept != join.keeps_children() {
-                join.chore = Some(Chore::default());
+                join.chore = Some(JoinTask::default());
             } else if phase == Phase::Removed {
                 join.conclude();
                 join.release_chore();

@@ -9,8 +9,8 @@ use wiber_protocol::{
     wire,
 };
 
-use super::{Cancellation, Card, Jobs, Slot, Stage, StoredResult, labels::Label};
-use crate::shift::Shift;
+use super::{Cancellation, Card, Jobs, Slot, StepStage, StoredResult, labels::Label};
+use crate::shift::TimeShift;
 
 #[derive(Debug)]
 pub(crate) struct Packed {
@@ -38,14 +38,14 @@ wire! { Compact:
 
 impl Card {
     /// Applies `shift` to the deadlines of the job's waits, and to the times in its claim to a unique name.
-    pub(crate) fn shift_deadlines(&mut self, shift: Shift) {
+    pub(crate) fn shift_deadlines(&mut self, shift: TimeShift) {
         if let Some(claim) = &mut self.claim {
             claim.series_ms = shift.of(claim.series_ms);
             claim.deadline_ms = claim.deadline_ms.map(|ms| shift.of(ms));
             claim.held = claim.held.map(|due| due.shifted(shift));
         }
         for step in &mut self.steps {
-            if let Stage::Waiting {
+            if let StepStage::Waiting {
                 deadline_ms: Some(ms),
             } = &mut step.stage
             {
@@ -124,7 +124,7 @@ impl Jobs {
         &self,
         (number, slot): (u64, Slot),
         mut card: Card,
-        shift: Shift,
+        shift: TimeShift,
     ) -> (Packed, Vec<(NotePlace, u64)>) {
         let texts = card
             .labels_mut()

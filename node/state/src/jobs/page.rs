@@ -24,23 +24,23 @@ const HEAD_BYTES: usize = 3;
 pub(crate) struct Page {
     /// The encoded cards. Each change allocates an exact copy, so no memory is wasted on spare capacity.
     bytes: Bytes,
-    pub times: Times,
+    pub times: PageTimers,
 }
 
 /// The timers of one page: the earliest end time and the earliest deletion time of its cards, by the replicated clock.
 /// A timer per page is cheaper than a timer per card. A stored time can be earlier than the true one; processing the
 /// page corrects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Times {
+pub(crate) struct PageTimers {
     /// The earliest [`Card::finished_ms`] of the page's cards.
     pub finished_ms: Option<u64>,
     /// When a card or its job's data must be deleted.
     pub due_ms: Option<u64>,
 }
 
-wire! { Compact: struct Times { finished_ms, due_ms } }
+wire! { Compact: struct PageTimers { finished_ms, due_ms } }
 
-impl Times {
+impl PageTimers {
     pub(crate) fn and(self, other: Self) -> Self {
         let earlier = |own: Option<u64>, other| own.into_iter().chain(other).min();
         Self {

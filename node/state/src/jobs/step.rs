@@ -10,9 +10,9 @@ use wiber_protocol::{
 use super::labels::Label;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct StoredStep {
     pub name: Label,
-    pub stage: Stage,
+    pub stage: StepStage,
     /// The start of the step, in milliseconds since the job's enqueue. `end_ms` uses the same scale.
     pub start_ms: u64,
     pub end_ms: Option<u64>,
@@ -25,7 +25,7 @@ pub(crate) struct Step {
 /// The kind and state of a step. `print` is a hash of a signal's data, which distinguishes a resent signal from a
 /// different one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum StepStage {
     Value,
     /// A signal that arrived before the job began to wait for it.
     Early {
@@ -45,7 +45,7 @@ pub(crate) enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Advance {
+pub(crate) struct ReportedProgress {
     pub millionths: u32,
     pub text: Label,
     /// When the worker reported this progress, by the replicated clock.
@@ -54,7 +54,7 @@ pub(crate) struct Advance {
 
 /// The place of a child in its parent's join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct ParentLink {
     pub join: u64,
     pub position: u64,
     /// The child's nesting depth: 1 if its parent is not itself a child.
@@ -64,25 +64,25 @@ pub(crate) struct Link {
 }
 
 wire! { Compact:
-    struct Step { name, stage, start_ms, end_ms, note, sleeps }
-    enum Stage { 0 => Value, 1 => Early { print }, 2 => Waiting { deadline_ms }, 3 => Signalled { print }, 4 => TimedOut, 5 => Join { id } }
-    struct Advance { millionths, text, clock_ms }
-    struct Link { join, position, level, is_kept }
+    struct StoredStep { name, stage, start_ms, end_ms, note, sleeps }
+    enum StepStage { 0 => Value, 1 => Early { print }, 2 => Waiting { deadline_ms }, 3 => Signalled { print }, 4 => TimedOut, 5 => Join { id } }
+    struct ReportedProgress { millionths, text, clock_ms }
+    struct ParentLink { join, position, level, is_kept }
 }
 
-impl Step {
+impl StoredStep {
     pub(crate) fn kind(&self) -> StepKind {
         match self.stage {
-            Stage::Value => StepKind::Step,
-            Stage::Join { .. } => StepKind::Join,
+            StepStage::Value => StepKind::Step,
+            StepStage::Join { .. } => StepKind::Join,
             _ => StepKind::Wait,
         }
     }
 
     pub(crate) fn state(&self) -> StepState {
         match (self.stage, self.end_ms) {
-            (Stage::Early { .. }, _) => StepState::Early,
-            (Stage::TimedOut, _) => StepState::TimedOut,
+            (StepStage::Early { .. }, _) => StepState::Early,
+            (StepStage::TimedOut, _) => StepState::TimedOut,
             (_, Some(_)) => StepState::Done,
             (_, None) => StepState::Open,
         }
@@ -90,7 +90,7 @@ impl Step {
 
     pub(crate) fn join(&self) -> Option<u64> {
         match self.stage {
-            Stage::Join { id } => Some(id),
+            StepStage::Join { id } => Some(id),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, Topic,
 
 /// The result of [`State::find`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum FoundEntries {
     /// The log entries that contain the records, in order. Empty if the topic has no record at or after the requested
     /// offset.
     Positions(Vec<Position>),
@@ -68,17 +68,17 @@ impl State {
     }
 
     /// Like [`Self::find`], but returns only entries with unread records of a selection.
-    pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> Found {
+    pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> FoundEntries {
         match self.find(topic, unread.next_offset(), unread.max_entries().min(limit)) {
-            Found::Positions(positions) => Found::Positions(unread.narrow(positions)),
-            in_file @ Found::InFile(_) => in_file,
+            FoundEntries::Positions(positions) => FoundEntries::Positions(unread.narrow(positions)),
+            in_file @ FoundEntries::InFile(_) => in_file,
         }
     }
 
     /// Finds up to `limit` log entries that contain records of `topic` from `offset` on, all from one index segment.
     /// Starts at the topic's oldest stored record if `offset` is before it.
-    pub fn find(&self, topic: &str, offset: u64, limit: usize) -> Found {
-        let nothing = Found::Positions(Vec::new());
+    pub fn find(&self, topic: &str, offset: u64, limit: usize) -> FoundEntries {
+        let nothing = FoundEntries::Positions(Vec::new());
         let Some(topic) = self.topics.get(topic) else {
             return nothing;
         };
@@ -93,7 +93,7 @@ impl State {
                     note: self.index.growing.note(run.log_index)?,
                 })
             };
-            return Found::Positions(runs.filter_map(position).collect());
+            return FoundEntries::Positions(runs.filter_map(position).collect());
         };
         let SegmentRange {
             segment,
@@ -101,8 +101,8 @@ impl State {
             runs,
         } = segment_range;
         match self.index.tables(segment).unsaved {
-            Some(tables) => Found::Positions(tables.positions(runs, base_offset, offset, limit)),
-            None => Found::InFile(segment_range),
+            Some(tables) => FoundEntries::Positions(tables.positions(runs, base_offset, offset, limit)),
+            None => FoundEntries::InFile(segment_range),
         }
     }
 }

@@ -17,7 +17,7 @@ use wiber_protocol::{
 };
 
 pub use self::overview::QueueTotals;
-pub use self::search::{Glance, SearchPosition, SearchStep};
+pub use self::search::{SearchCandidate, SearchPosition, SearchStep};
 use crate::{
     State,
     consumers::Key,

@@ -267,7 +267,7 @@ mod tests {
             }
             if without_recent {
                 // Empty the list of recent entries, so that the search must merge the lists of the topics.
-                state.index.growing.recent = crate::index::Recent::starting_at(u64::MAX);
+                state.index.growing.recent = crate::index::RecentTopics::starting_at(u64::MAX);
             }
             let pattern = Pattern::new(pattern).expect("a valid pattern");
             let found: Vec<_> = merged(&state, &pattern, from, limit)

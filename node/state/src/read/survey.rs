@@ -10,7 +10,7 @@ use wiber_protocol::record::Origin;
 
 use crate::{
     Due, SegmentMeta, State,
-    weight::{Home, share, weight},
+    weight::{LogLocation, share, weight},
 };
 
 /// Returns roughly how many topics and records one step of a survey visits. The limit keeps the state's lock from being
@@ -37,7 +37,7 @@ impl Usage {
 }
 
 /// The progress of a survey.
-enum Next {
+enum SurveyPosition {
     Topic { name: Arc<str>, offset: u64 },
     Delayed(Due, Origin),
     Done,
@@ -45,17 +45,17 @@ enum Next {
 
 /// Adds up the live records of each sealed segment, in steps. The state may change between steps, but records are only
 /// deleted or moved to the end of the log. So a segment without live records never gets any again.
-pub struct Survey {
+pub struct UsageSurvey {
     /// The segments, oldest first, each with the live weight found so far.
     segments: Vec<(SegmentMeta, u64)>,
-    next: Next,
+    next: SurveyPosition,
 }
 
-impl Survey {
+impl UsageSurvey {
     pub fn new(state: &State) -> Self {
         Self {
             segments: state.index.segments().map(|meta| (meta.clone(), 0)).collect(),
-            next: Next::Topic {
+            next: SurveyPosition::Topic {
                 name: "".into(),
                 offset: 0,
             },
@@ -64,23 +64,23 @@ impl Survey {
 
     /// Does the next step. Returns false when the survey is complete.
     pub fn step(&mut self, state: &State) -> bool {
-        self.next = match std::mem::replace(&mut self.next, Next::Done) {
-            Next::Topic { name, offset } => self.visit_topics(state, &name, offset),
-            Next::Delayed(due, origin) => {
+        self.next = match std::mem::replace(&mut self.next, SurveyPosition::Done) {
+            SurveyPosition::Topic { name, offset } => self.visit_topics(state, &name, offset),
+            SurveyPosition::Delayed(due, origin) => {
                 let mut delayed = state.delayed.in_order((due, origin));
                 for (_, origin, bytes) in delayed.by_ref().take(step_size()) {
-                    self.add(state, Home::Origin(origin.log_index), weight(1, bytes));
+                    self.add(state, LogLocation::Origin(origin.log_index), weight(1, bytes));
                 }
                 delayed
                     .next()
-                    .map_or(Next::Done, |(due, origin, _)| Next::Delayed(due, origin))
+                    .map_or(SurveyPosition::Done, |(due, origin, _)| SurveyPosition::Delayed(due, origin))
             }
-            Next::Done => return false,
+            SurveyPosition::Done => return false,
         };
         true
     }
 
-    fn visit_topics(&mut self, state: &State, first: &str, offset: u64) -> Next {
+    fn visit_topics(&mut self, state: &State, first: &str, offset: u64) -> SurveyPosition {
         let mut visited = 0;
         for (name, topic) in state.topics.with_hidden(Bound::Included(first)) {
             let start = if **name == *first { offset } else { 0 };
@@ -94,23 +94,23 @@ impl Survey {
                 Some(start)
             };
             if let Some(offset) = rest {
-                return Next::Topic {
+                return SurveyPosition::Topic {
                     name: name.clone(),
                     offset,
                 };
             }
         }
-        Next::Delayed(Due::ClockMs(0), Origin::default())
+        SurveyPosition::Delayed(Due::ClockMs(0), Origin::default())
     }
 
-    fn add(&mut self, state: &State, home: Home, weight: u64) {
+    fn add(&mut self, state: &State, home: LogLocation, weight: u64) {
         let entry = match home {
-            Home::Origin(log_index) => state
+            LogLocation::Origin(log_index) => state
                 .upkeep
                 .chunks
                 .covering(log_index)
                 .map_or(log_index, |chunk| chunk.entry),
-            Home::Segment(log_index) => log_index,
+            LogLocation::Segment(log_index) => log_index,
         };
         let at = self.segments.partition_point(|(meta, _)| meta.last.index < entry);
         if let Some((_, live)) = self.segments.get_mut(at) {

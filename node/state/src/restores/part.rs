@@ -15,7 +15,7 @@ use crate::{
     delayed::Due,
     jobs::{Child, Join, NotePlace, Packed, Register},
     schedules::Scheduled,
-    topic::{Ends, Topic},
+    topic::{DeletionCounts, Topic},
 };
 
 /// Identifies the version of a topic that the backup contains in full: `(last offset, log index of the newest record)`.
@@ -37,7 +37,7 @@ pub(crate) enum Part {
     Begin {
         topics: BTreeMap<Arc<str>, Option<Stamp>>,
         replaces: bool,
-        needs: Needs,
+        needs: NeededCapacity,
     },
     Topic {
         settings: Option<TopicPolicy>,
@@ -76,7 +76,7 @@ pub(crate) enum Part {
         group: Arc<str>,
         piece: Bytes,
     },
-    /// A piece of the encoded [`Opening`], which can be larger than an entry.
+    /// A piece of the encoded [`FinalPart`], which can be larger than an entry.
     Stage(Bytes),
     Open,
     /// Resumes the remaining work (the `Chore`) of the join with this id. That work is paused until the groups are
@@ -97,7 +97,7 @@ pub(crate) enum Part {
 
 /// How much the restored topics will count towards each of the cluster's limits.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Needs {
+pub(crate) struct NeededCapacity {
     pub topics: u64,
     pub tracked: u64,
     pub delayed: u64,
@@ -117,9 +117,9 @@ pub(crate) struct Message {
 /// The data that a restore installs last: the groups, the joins, and each topic's last offset and deletion counters.
 /// This data refers to records and cards, so `Part::Open` installs it after the records and cards have arrived.
 #[derive(Debug, Default)]
-pub(crate) struct Opening {
+pub(crate) struct FinalPart {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.
-    pub topics: BTreeMap<Arc<str>, (u64, Option<Ends>)>,
+    pub topics: BTreeMap<Arc<str>, (u64, Option<DeletionCounts>)>,
     pub groups: Vec<Group>,
 }
 
@@ -151,8 +151,8 @@ wire! { Compact:
         14 => Pending { group, piece as Fixed },
         15 => Chore(id),
     }
-    struct Needs { topics, tracked, delayed, groups, schedules }
+    struct NeededCapacity { topics, tracked, delayed, groups, schedules }
     struct Message { offset, clock_ms, ttl_ms, is_light }
-    struct Opening { topics, groups }
+    struct FinalPart { topics, groups }
     struct Group { key, has_letters, bytes as Fixed }
 }

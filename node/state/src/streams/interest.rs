@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Streams;
-use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::Work};
+use crate::{Consumers, Key, Kind, Topics, sweeps::work_per_entry, topic::WorkBudget};
 
 impl Streams {
     /// Deletes the messages at `offsets`, which the consumer `key` has finished, unless they are still needed. Returns
@@ -20,7 +20,7 @@ impl Streams {
         if key.kind != Kind::Nats || !self.deletes_consumed(name) || topics.deletable(name).is_none() {
             return true;
         }
-        let (by_interest, mut work) = (self.keeps_by_interest(name), Work(4 * work_per_entry().0));
+        let (by_interest, mut work) = (self.keeps_by_interest(name), WorkBudget(4 * work_per_entry().0));
         for &offset in offsets {
             if !by_interest {
                 self.delete(name, offset, topics, &mut work);
@@ -40,12 +40,12 @@ impl Streams {
         next: &mut u64,
         topics: &mut Topics,
         consumers: &Consumers,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) -> bool {
         while self.keeps_by_interest(name)
             && let Some(offset) = topics.deletable(name).and_then(|topic| topic.next_stored(*next))
         {
-            if !work.take(Work::SEARCH) {
+            if !work.take(WorkBudget::SEARCH) {
                 return false;
             }
             self.delete_if_unwanted((name, offset), Some(""), topics, consumers, work);
@@ -63,15 +63,15 @@ impl Streams {
         after: Option<&str>,
         topics: &mut Topics,
         consumers: &Consumers,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) {
         if !self.tasks.has_schedule(name, offset) && !consumers.need(topics, name, offset, after, work) {
             self.delete(name, offset, topics, work);
         }
     }
 
-    fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut Work) {
-        work.spend(Work::REMOVAL);
+    fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut WorkBudget) {
+        work.spend(WorkBudget::REMOVAL);
         // Remove the message with `consume`, which does not schedule a review of the stream's consumers. No review is
         // needed, because no consumer waits for this message.
         let dropped = topics.consume(name, |topic| _ = topic.remove(offset));

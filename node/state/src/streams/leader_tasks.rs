@@ -14,7 +14,7 @@ use crate::{
     Invariant, Topics,
     journal::Journaled,
     mutant::{self, Mutant},
-    topic::Work,
+    topic::WorkBudget,
 };
 
 /// Maximum number of waiting advisories. Further advisories are not stored. Other tasks need no limit of their own:
@@ -105,13 +105,13 @@ impl LeaderTasks {
 
     /// Removes tasks of `stream` until the budget `work` is used up. If `below` is given, removes only the schedules
     /// below that offset. Returns true if the removal is complete.
-    pub(crate) fn remove_some(&mut self, stream: &Arc<str>, below: Option<u64>, work: &mut Work) -> bool {
+    pub(crate) fn remove_some(&mut self, stream: &Arc<str>, below: Option<u64>, work: &mut WorkBudget) -> bool {
         let (kind, end) = below.map_or((LeaderTaskKind::Advisory, u64::MAX), |offset| {
             (LeaderTaskKind::Schedule, offset)
         });
         let names = (stream.clone(), LeaderTaskKind::Schedule, 0)..(stream.clone(), kind, end);
         while let Some((name, _)) = self.by_name.range(names.clone()).next() {
-            if !work.take(Work::REMOVAL) {
+            if !work.take(WorkBudget::REMOVAL) {
                 return false;
             }
             self.remove(&name.clone());

@@ -7,7 +7,7 @@ use super::{LeaderAction, Streams};
 use crate::{AdvisoryKind, Grant, Key, Kind, Topics};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum StreamEvent {
     Advisory(Advisory),
     Stored {
         record: Box<Record>,
@@ -63,7 +63,7 @@ impl Streams {
                 LeaderAction::Advisory(Box::new(advisory.clone())),
             );
         }
-        self.news.push(News::Advisory(advisory));
+        self.news.push(StreamEvent::Advisory(advisory));
     }
 
     /// Queues a record for republishing to core NATS subscribers, if its stream has that setting. Called just before
@@ -80,7 +80,7 @@ impl Streams {
                 .key
                 .as_ref()
                 .and_then(|key| topic.table()?.versions(key).next_back());
-            self.news.push(News::Stored {
+            self.news.push(StreamEvent::Stored {
                 record: Box::new(record.clone()),
                 offset: topic.high_watermark + 1,
                 previous: previous.unwrap_or(0),

@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::*;
-use crate::{Applied, Change, Consumer, Delivery, Key, Plan, State, Wanted, consumers::Turns};
+use crate::{Applied, Change, Consumer, Delivery, Key, Plan, State, ChoiceLimits, consumers::NodeRotation};
 
 /// A state with the stream `S`, whose ids are duplicates for a second.
 struct Case {
@@ -155,7 +155,7 @@ impl Case {
         let key = Key::nats("S", "c");
         let plan = |skip_to| {
             self.state
-                .plan(&key, self.consumer(), self.clock_ms, Wanted::records(10, skip_to))
+                .plan(&key, self.consumer(), self.clock_ms, ChoiceLimits::records(10, skip_to))
         };
         let is_searching = |plan: &Plan| plan.is_unfinished && plan.offsets.is_empty();
         let plans = std::iter::successors(Some(plan(0)), |last| {
@@ -439,7 +439,7 @@ fn a_purge_frees_the_window_and_an_unused_consumer_is_deleted() {
 
 #[test]
 fn a_node_that_came_too_late_is_next_until_it_misses_two_turns() {
-    let ([fast, slow], mut turns) = (["n1", "n2"].map(Arc::<str>::from), Turns::default());
+    let ([fast, slow], mut turns) = (["n1", "n2"].map(Arc::<str>::from), NodeRotation::default());
     turns.note(&fast, true);
     turns.note(&slow, false);
     assert_eq!([turns.ahead_of(&fast), turns.ahead_of(&slow)], [1, 0]);

@@ -19,7 +19,7 @@ use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, 
 
 use super::{
     DeliveryTerms, Table,
-    row::{Numbers, key_id, key_number},
+    row::{PackedRow, key_id, key_number},
 };
 use crate::mutant::{self, Mutant};
 
@@ -35,7 +35,7 @@ impl Table {
             put_varint(out, *offset);
         }
         put_varint(out, self.count(first..u64::MAX));
-        let (mut previous, mut numbered, mut texts) = (Numbers::default(), HashMap::new(), 0);
+        let (mut previous, mut numbered, mut texts) = (PackedRow::default(), HashMap::new(), 0);
         for numbers in self.rows.within(first..u64::MAX) {
             let row = self.row(numbers);
             if row.is_light

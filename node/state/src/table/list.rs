@@ -20,14 +20,14 @@ fn page_items() -> usize {
 #[derive(Clone, Debug, Default)]
 pub(super) struct List<const N: usize, const RANKED: bool> {
     /// The packed items, oldest first. No page is empty.
-    pages: VecDeque<Listed<N>>,
+    pages: VecDeque<ListedPage<N>>,
     /// The newest items, not yet packed. Their page number is `pages.len()`.
     tail: VecDeque<[u64; N]>,
     len: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Listed<const N: usize> {
+struct ListedPage<const N: usize> {
     /// A lower bound for this page's keys. It is higher than all keys of earlier pages.
     first: u64,
     /// With `RANKED`, the number of items before this page, plus a constant that is the same for all pages.
@@ -36,7 +36,7 @@ struct Listed<const N: usize> {
     page: Page<N>,
 }
 
-impl<const N: usize> Listed<N> {
+impl<const N: usize> ListedPage<N> {
     fn of(items: &[[u64; N]], rank: usize) -> Self {
         Self {
             first: items[0][0],
@@ -55,7 +55,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     /// Adds an item whose key is higher than all others.
     pub(super) fn push(&mut self, item: [u64; N]) {
         if self.tail.len() >= page_items() {
-            let listed = Listed::of(
+            let listed = ListedPage::of(
                 std::mem::take(&mut self.tail).make_contiguous(),
                 self.rank(self.pages.len()),
             );
@@ -78,7 +78,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
         after
             .checked_sub(1)
             .is_some_and(|slot| match self.pages.get(number) {
-                Some(Listed { page, .. }) => page.is_live(slot) && page.number(slot, 0) == key,
+                Some(ListedPage { page, .. }) => page.is_live(slot) && page.number(slot, 0) == key,
                 None => self.tail[slot][0] == key,
             })
     }
@@ -156,7 +156,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
             .range(first..=number)
             .flat_map(|listed| listed.page.items())
             .collect();
-        self.pages[first] = Listed::of(&items, self.pages[first].rank);
+        self.pages[first] = ListedPage::of(&items, self.pages[first].rank);
         if joins {
             self.pages.remove(number);
         }
@@ -198,7 +198,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
         let is_below = |number| {
             self.pages
                 .get(number)
-                .is_some_and(|listed: &Listed<N>| listed.first < key)
+                .is_some_and(|listed: &ListedPage<N>| listed.first < key)
         };
         let guessed = Some(guess).filter(|guess| is_below(*guess) && !is_below(guess + 1));
         match guessed.or_else(|| {
@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn a_message_over_a_thousand_subjects_takes_less_than_eight_bytes() {
         fn bytes<const N: usize, const RANKED: bool>(list: &List<N, RANKED>) -> usize {
-            list.pages.capacity() * size_of::<Listed<N>>()
+            list.pages.capacity() * size_of::<ListedPage<N>>()
                 + list
                     .pages
                     .iter()

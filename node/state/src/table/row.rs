@@ -36,7 +36,7 @@ pub struct Row<'a> {
 
 /// A row as a page stores it: `[offset, log_index, clock_ms, ttl_ms, bytes, kind, key]`. `kind` is [`Row::kind`]. `key`
 /// is the key's id plus 1, or 0 for no key.
-pub(super) type Numbers = [u64; 7];
+pub(super) type PackedRow = [u64; 7];
 
 impl<'a> Row<'a> {
     pub fn key(&self) -> Option<&'a str> {
@@ -71,7 +71,7 @@ impl<'a> Row<'a> {
         self.terms.number() << 8 | u64::from(flags)
     }
 
-    pub(super) fn numbers(&self, key: Option<KeyId>) -> Numbers {
+    pub(super) fn numbers(&self, key: Option<KeyId>) -> PackedRow {
         [
             self.offset,
             self.log_index,
@@ -84,7 +84,7 @@ impl<'a> Row<'a> {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the size came from a u32")]
-    pub(super) fn of(numbers: Numbers, keys: &'a Keys) -> Self {
+    pub(super) fn of(numbers: PackedRow, keys: &'a Keys) -> Self {
         let [offset, log_index, clock_ms, ttl_ms, bytes, kind, _] = numbers;
         Self {
             offset,
@@ -105,6 +105,6 @@ pub(super) fn key_number(key: Option<KeyId>) -> u64 {
     key.map_or(0, |id| u64::from(id) + 1)
 }
 
-pub(super) fn key_id([.., key]: Numbers) -> Option<KeyId> {
+pub(super) fn key_id([.., key]: PackedRow) -> Option<KeyId> {
     key.checked_sub(1)?.try_into().ok()
 }

@@ -232,7 +232,7 @@ impl Calm {
         let plan = self
             .log
             .state
-            .plan(&self.key, consumer, now_ms, Wanted::records(1, 0));
+            .plan(&self.key, consumer, now_ms, ChoiceLimits::records(1, 0));
         let has_work = !plan.offsets.is_empty() || plan.has_other_effects() || plan.is_unfinished;
         let (revision, max) = (consumer.revision, 1 + self.token % 3);
         match self.worker {

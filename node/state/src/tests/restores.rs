@@ -40,7 +40,7 @@ impl Records {
 /// Gives each batch to a function.
 pub(super) struct Post<'a, F>(pub &'a Records, pub F);
 
-impl<F: FnMut(Vec<Record>) -> Result<(), String>> Carrier for Post<'_, F> {
+impl<F: FnMut(Vec<Record>) -> Result<(), String>> RestoreIo for Post<'_, F> {
     type Error = String;
 
     fn load(&mut self, topic: &str, address: Address) -> Result<Record, String> {

@@ -2,7 +2,7 @@
 
 use super::{random_log::RandomLog, *};
 
-fn saved_of(snapshot: &Snapshot, purpose: Purpose) -> SavedState {
+fn saved_of(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
     let decoded = Snapshot::decode(&snapshot.encode().unwrap()).unwrap();
     SavedState::new(decoded.checkpoint, decoded.deltas, purpose).unwrap()
 }
@@ -13,7 +13,7 @@ fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
     for seed in 0..4 {
         let (mut log, mut packer, mut packed_files) = (RandomLog::new(seed), Packer::default(), 0);
         let mut before = log.state.snapshot();
-        let mut sums = [Purpose::State, Purpose::Snapshot].map(|purpose| saved_of(&before, purpose));
+        let mut sums = [SumPurpose::State, SumPurpose::Snapshot].map(|purpose| saved_of(&before, purpose));
         while packed_files < 20 || !log.state.index.growing.is_empty() {
             log.step();
             if !log.state.index.growing.is_empty() {
@@ -26,7 +26,7 @@ fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
                 Some([checkpoint, delta]) => saved.unpack(checkpoint, delta).unwrap(),
                 None => SegmentChanges::new(segment.after.clone(), segment.delta.clone()),
             };
-            changes(&saved_of(&before, Purpose::State));
+            changes(&saved_of(&before, SumPurpose::State));
             for saved in &mut sums {
                 saved.add(changes(saved)).unwrap();
             }

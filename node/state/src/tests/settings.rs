@@ -235,7 +235,7 @@ fn a_new_chunk_is_wholly_live() {
         100_000,
         &Change::Upkeep(Upkeep::Chunk(chunk)),
     );
-    let mut survey = Survey::new(&state);
+    let mut survey = UsageSurvey::new(&state);
     while survey.step(&state) {}
     let live: Vec<_> = survey
         .finish()

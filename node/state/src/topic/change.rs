@@ -5,7 +5,7 @@
 
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
-use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
+use super::{DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly};
 use crate::{DeliveryTerms, Invariant, Row, Table, extent::Run, mutant};
 
 /// One span of records covers at most 1/1024 of each of the topic's limits. So a limit is enforced with a precision of
@@ -269,15 +269,15 @@ impl Topic {
     /// Applies the cluster's retention: deletes the records up to the log entry `last_index`, which ends a segment. A
     /// topic with settings is exempt.
     pub(crate) fn expire_up_to(&mut self, last_index: u64) {
-        self.expire_some(last_index, &mut Work(u64::MAX));
+        self.expire_some(last_index, &mut WorkBudget(u64::MAX));
     }
 
     /// Like [`Self::expire_up_to`], but stops when the budget `work` is used up. Returns true if it has finished.
-    pub(crate) fn expire_some(&mut self, last_index: u64, work: &mut Work) -> bool {
+    pub(crate) fn expire_some(&mut self, last_index: u64, work: &mut WorkBudget) -> bool {
         while !self.has_settings
             && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
         {
-            if !work.take(Work::REMOVAL) {
+            if !work.take(WorkBudget::REMOVAL) {
                 return false;
             }
             self.trim(oldest.end());

@@ -12,7 +12,7 @@ use std::ops::Range;
 use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 
 use super::Topic;
-use crate::{paged::Paged, shift::Shift};
+use crate::{paged::Paged, shift::TimeShift};
 
 /// The deletion times of done records are rounded up to a multiple of this interval, so that one log entry deletes many
 /// records.
@@ -29,7 +29,7 @@ pub(crate) enum Cause {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ends {
+pub(crate) struct DeletionCounts {
     /// The number of records that were purged, or replaced by a newer record of their key. The next field, `consumed`,
     /// counts the records that were deleted because their consumers had finished them.
     cancelled: u64,
@@ -52,36 +52,36 @@ pub(crate) struct Ends {
 }
 
 wire! { Compact:
-    struct Ends { cancelled, consumed, purged_below, is_gap_cancelled, ended, cursor, next_ms, hurry_below }
+    struct DeletionCounts { cancelled, consumed, purged_below, is_gap_cancelled, ended, cursor, next_ms, hurry_below }
 }
 
-impl Ends {
+impl DeletionCounts {
     pub(super) fn encoded_bytes(&self) -> usize {
         32 + 10 * self.ended.len()
     }
 }
 
 impl Topic {
-    pub(super) fn ends(&self) -> Option<&Ends> {
+    pub(super) fn ends(&self) -> Option<&DeletionCounts> {
         self.rare.as_ref()?.ends.as_deref()
     }
 
-    /// Returns a copy of `Ends` for [`Self::restore_ends`], with its time converted to the receiving cluster's clock.
-    pub(crate) fn shifted_ends(&self, shift: Shift) -> Option<Ends> {
+    /// Returns a copy of `DeletionCounts` for [`Self::restore_ends`], with its time converted to the receiving cluster's clock.
+    pub(crate) fn shifted_ends(&self, shift: TimeShift) -> Option<DeletionCounts> {
         let ends = self.ends()?.clone();
-        Some(Ends {
+        Some(DeletionCounts {
             next_ms: ends.next_ms.map(|ms| shift.of(ms)),
             ..ends
         })
     }
 
-    pub(crate) fn restore_ends(&mut self, ends: Option<Ends>) {
+    pub(crate) fn restore_ends(&mut self, ends: Option<DeletionCounts>) {
         if let Some(ends) = ends {
             *self.ends_mut() = ends;
         }
     }
 
-    fn ends_mut(&mut self) -> &mut Ends {
+    fn ends_mut(&mut self) -> &mut DeletionCounts {
         self.rare_mut().ends.get_or_insert_default()
     }
 

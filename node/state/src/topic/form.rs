@@ -17,7 +17,7 @@ use wiber_protocol::{
     put, wire,
 };
 
-use super::{SegmentRange, Span, Topic, ends::Ends, push_tightly};
+use super::{SegmentRange, Span, Topic, ends::DeletionCounts, push_tightly};
 use crate::{
     RunRange, SegmentMeta,
     extent::{SegmentTopic, TopicEnd},
@@ -37,13 +37,13 @@ wire! { Compact:
 
 /// The baseline for encoding a topic: only changes after this point are written. It is the start of an index segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Since {
+pub(crate) struct EncodingBaseline {
     pub segment: u64,
     /// The first log entry that was not cleaned when the segment began.
     pub uncleaned: u64,
 }
 
-impl Since {
+impl EncodingBaseline {
     /// The start of the log. With this value every change counts as new, so the whole topic is encoded.
     pub(crate) const START: Self = Self {
         segment: 0,
@@ -59,11 +59,11 @@ impl Topic {
             .map_or(0, |table| table.records() * 16 + table.key_bytes());
         let lists = self.spans.len() * 24
             + self.copied_runs().len() * 10
-            + self.ends().map_or(0, Ends::encoded_bytes);
+            + self.ends().map_or(0, DeletionCounts::encoded_bytes);
         (48 + self.bounds().description.len() + lists) as u64 + table
     }
 
-    pub(crate) fn put(&self, out: &mut BytesMut, since: Since) {
+    pub(crate) fn put(&self, out: &mut BytesMut, since: EncodingBaseline) {
         put!(out, self.created_index, self.high_watermark);
         put!(out, self.log_start_offset, self.last_log_index);
         let flag = |flag, is_set| if is_set { flag } else { 0 };
@@ -88,7 +88,7 @@ impl Topic {
             ends.put(out);
         }
         if let Some(table) = self.table() {
-            table.put(out, since == Since::START);
+            table.put(out, since == EncodingBaseline::START);
         }
         put_varint(out, self.spans.front().map_or(0, |span| span.bytes.into()));
         let spans = self

@@ -7,7 +7,7 @@
 use super::{Topic, push_tightly};
 use crate::{
     extent::{Run, RunRange},
-    weight::{Home, weight},
+    weight::{LogLocation, weight},
 };
 
 /// The records of a topic in a sealed segment.
@@ -150,7 +150,7 @@ impl Topic {
     /// Tells cleaning where the topic's live records are, from the offset `start` on. Calls `report(location in the
     /// log, weight)` for each table row or range of records. Stops after `limit` rows or spans, and then returns the
     /// offset at which to continue.
-    pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(Home, u64)) -> Option<u64> {
+    pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(LogLocation, u64)) -> Option<u64> {
         let rows = || {
             self.table()
                 .into_iter()
@@ -163,14 +163,14 @@ impl Topic {
             .min();
         let end = next.unwrap_or(u64::MAX);
         for row in rows().take_while(|row| row.offset < end) {
-            report(Home::Origin(row.log_index), weight(1, row.bytes.into()));
+            report(LogLocation::Origin(row.log_index), weight(1, row.bytes.into()));
         }
         for span in self.spans_from(start).take_while(|span| span.first < end) {
             let mut first = span.first;
             while first < span.end() {
                 let (home, beyond) = match self.copied_run(first) {
-                    Some(run) => (Home::Origin(run.log_index), span.end().min(run.last_offset + 1)),
-                    None => (Home::Segment(span.segment), span.end()),
+                    Some(run) => (LogLocation::Origin(run.log_index), span.end().min(run.last_offset + 1)),
+                    None => (LogLocation::Segment(span.segment), span.end()),
                 };
                 report(home, weight(beyond - first, span.bytes_of(beyond - first)));
                 first = beyond;

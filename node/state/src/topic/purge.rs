@@ -14,9 +14,9 @@ fn few_keys() -> usize {
 
 /// The remaining work budget of one log entry. One unit is the cost of visiting a row, about 50 ns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Work(pub u64);
+pub(crate) struct WorkBudget(pub u64);
 
-impl Work {
+impl WorkBudget {
     pub(crate) const VISIT: u64 = 1;
     pub(crate) const SEARCH: u64 = 4;
     pub(crate) const REMOVAL: u64 = 16;
@@ -65,7 +65,7 @@ impl Purge {
     /// Returns the extra work units that matching a long filter costs for each row.
     pub(crate) fn filter_work(&self) -> u64 {
         match &self.keys {
-            Keys::Matching(filter) => (filter.cost() / 64).min(2 * Work::REMOVAL),
+            Keys::Matching(filter) => (filter.cost() / 64).min(2 * WorkBudget::REMOVAL),
             _ => 0,
         }
     }
@@ -115,7 +115,7 @@ impl Topic {
     pub(crate) fn purge_some(
         &mut self,
         purge: &mut Purge,
-        (work, filter_work): (&mut Work, u64),
+        (work, filter_work): (&mut WorkBudget, u64),
         garbage: &mut Vec<Table>,
     ) -> bool {
         if purge.keys == Keys::All {
@@ -134,11 +134,11 @@ impl Topic {
 
     /// Lowers `purge.before` to exclude the newest `purge.keep` selected records. Returns false if `work` runs out
     /// first.
-    fn pass_kept(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> bool {
+    fn pass_kept(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> bool {
         if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
             purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);
         }
-        while purge.keep > 0 && work.take(Work::SEARCH + filter_work) {
+        while purge.keep > 0 && work.take(WorkBudget::SEARCH + filter_work) {
             let previous = if purge.keys == Keys::All {
                 self.previous_stored(purge.before).map(|offset| (offset, true))
             } else {
@@ -153,10 +153,10 @@ impl Topic {
         purge.keep == 0
     }
 
-    fn trim_some(&mut self, before: u64, work: &mut Work, garbage: &mut Vec<Table>) -> bool {
+    fn trim_some(&mut self, before: u64, work: &mut WorkBudget, garbage: &mut Vec<Table>) -> bool {
         if self.table().is_some_and(|table| !table.has_few_from(before)) {
             while let Some(oldest) = self.oldest().filter(|oldest| oldest.first < before) {
-                if !work.take(Work::REMOVAL) {
+                if !work.take(WorkBudget::REMOVAL) {
                     return false;
                 }
                 self.trim(oldest.end().min(before));
@@ -168,7 +168,7 @@ impl Topic {
 
     /// Looks up the offsets to delete by key, without scanning the topic. Returns `None` if the purge selects too many
     /// keys, or if the budget `work` is too small to delete all their records.
-    fn few_selected(&self, purge: &Purge, work: &mut Work) -> Option<Vec<u64>> {
+    fn few_selected(&self, purge: &Purge, work: &mut WorkBudget) -> Option<Vec<u64>> {
         let keys: Vec<_> = match &purge.keys {
             Keys::One(key) => vec![self.table().and_then(|table| table.of_key(key))],
             Keys::Matching(filter) => {
@@ -177,13 +177,13 @@ impl Topic {
             }
             Keys::All => return None,
         };
-        work.spend(keys.len() as u64 * Work::VISIT);
+        work.spend(keys.len() as u64 * WorkBudget::VISIT);
         let versions = || keys.iter().flatten();
         let count: u64 = versions().map(|of| of.count_below(purge.before)).sum();
-        if keys.len() > few_keys() || count * Work::REMOVAL > work.0 {
+        if keys.len() > few_keys() || count * WorkBudget::REMOVAL > work.0 {
             return None;
         }
-        work.spend(count * Work::REMOVAL);
+        work.spend(count * WorkBudget::REMOVAL);
         let mut offsets: Vec<u64> = versions().flat_map(|of| of.within(0..purge.before)).collect();
         offsets.sort_unstable();
         offsets.truncate(usize::try_from(count.saturating_sub(purge.keep)).unwrap_or(usize::MAX));
@@ -191,12 +191,12 @@ impl Topic {
     }
 
     /// Scans rows until `work` is used up. Returns `(offsets to delete, whether the scan is complete)`.
-    fn next_selected(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> (Vec<u64>, bool) {
+    fn next_selected(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> (Vec<u64>, bool) {
         let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
         for row in rows.take_while(|row| row.offset < before) {
             let is_selected = purge.selects(row.key());
-            if !work.take(filter_work + if is_selected { Work::REMOVAL } else { Work::VISIT }) {
+            if !work.take(filter_work + if is_selected { WorkBudget::REMOVAL } else { WorkBudget::VISIT }) {
                 purge.next = row.offset;
                 return (offsets, false);
             }

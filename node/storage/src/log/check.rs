@@ -17,7 +17,7 @@ use crate::{
     failure::Failure,
     format::{SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::{Gap, Patch},
-    reader::{FrameRange, Wanted, read_entries},
+    reader::{FrameRange, WantedEntries, read_entries},
     scan::{Window, scan_frames},
     segment::{Segment, position_of, segment_path},
     shared::Task,
@@ -30,13 +30,13 @@ use crate::{
 /// The error of a read that has marked its segment as suspect.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-struct Suspected(io::Error);
+struct SuspectSegment(io::Error);
 
 /// Returns whether a read failed because of damage, so that it may succeed after a repair.
 pub fn is_damage(error: &io::Error) -> bool {
     error
         .get_ref()
-        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<Suspected>)
+        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<SuspectSegment>)
 }
 
 /// The result of [`Log::scrub`].
@@ -86,7 +86,7 @@ impl Log {
         if let Some(wake) = self.inner.on_damage.get() {
             wake();
         }
-        io::Error::new(error.kind(), Suspected(error))
+        io::Error::new(error.kind(), SuspectSegment(error))
     }
 
     /// Checks about `max_bytes` of flushed entries from the index `from` on, in the files. Damage shows in
@@ -121,7 +121,7 @@ impl Log {
             return Err(named(io::Error::other("the header is damaged")));
         }
         let range = FrameRange::from(segment, &path, from);
-        let entries = read_entries(&*file, range, Wanted::range(from, segment.end_index), max_bytes)?;
+        let entries = read_entries(&*file, range, WantedEntries::range(from, segment.end_index), max_bytes)?;
         let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
         let next = from + entries.len() as u64;
         // The next check must read the disk, not the cache.

@@ -15,14 +15,14 @@ use crate::{
 
 /// An entry, and the position of its frame in its segment file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct FramePosition {
     pub index: u64,
     pub position: u64,
 }
 
 impl Log {
     /// Returns the places of consecutive, flushed entries. May block.
-    pub fn places_of(&self, entries: &[StoredEntry]) -> io::Result<Vec<Place>> {
+    pub fn places_of(&self, entries: &[StoredEntry]) -> io::Result<Vec<FramePosition>> {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return Ok(Vec::new());
         };
@@ -38,7 +38,7 @@ impl Log {
                 next
             };
             next = position + frame_bytes(entry.bytes.len()) as u64;
-            Place {
+            FramePosition {
                 index: entry.index,
                 position,
             }
@@ -47,7 +47,7 @@ impl Log {
     }
 
     /// Returns the hash of the log up to the entry at `place`. Fails if the entry is not there. May block.
-    pub fn hash_at(&self, place: Place) -> io::Result<u64> {
+    pub fn hash_at(&self, place: FramePosition) -> io::Result<u64> {
         self.in_file(place.index, |file, range| {
             let bytes = range.read(file, place.position, FRAME_HEADER_BYTES)?;
             FrameHeader::decode(&bytes, range.seed, place.position)
@@ -66,7 +66,7 @@ impl Log {
     }
 
     /// Like [`Self::read_unchecked`], but reads only these bytes, and from memory if they are there.
-    pub fn read_unchecked_at(&self, place: Place, bytes: Range<usize>) -> io::Result<Bytes> {
+    pub fn read_unchecked_at(&self, place: FramePosition, bytes: Range<usize>) -> io::Result<Bytes> {
         let hot = self.read_hot(place.index, place.index + 1, 0);
         if let Some(found) = hot.as_ref().and_then(|hot| hot.first()?.bytes.get(bytes.clone())) {
             return Ok(Bytes::copy_from_slice(found));

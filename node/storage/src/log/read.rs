@@ -5,7 +5,7 @@ use std::io;
 use super::Log;
 use crate::{
     entry::StoredEntry,
-    reader::{FrameRange, Wanted, read_entries},
+    reader::{FrameRange, WantedEntries, read_entries},
     segment::{position_of, segment_path},
 };
 
@@ -23,7 +23,7 @@ impl Log {
     /// data, but at least one entry if there is any. The result never mixes entries from before and after a truncation.
     /// For errors, see [`is_damage`].
     pub fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
-        self.read_wanted(Wanted::range(from, to), max_bytes)
+        self.read_wanted(WantedEntries::range(from, to), max_bytes)
     }
 
     /// Like [`Self::read`] for the entries with these rising indexes. Those that lie close together share a read of the file.
@@ -32,7 +32,7 @@ impl Log {
             return Ok(Vec::new());
         };
         self.read_wanted(
-            Wanted {
+            WantedEntries {
                 from,
                 to: last + 1,
                 only: Some(indexes),
@@ -41,7 +41,7 @@ impl Log {
         )
     }
 
-    fn read_wanted(&self, wanted: Wanted<'_>, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
+    fn read_wanted(&self, wanted: WantedEntries<'_>, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
         loop {
             let generation = self.inner.shared.lock().state.generation;
             let read = self.read_once(generation, wanted, max_bytes);
@@ -55,7 +55,7 @@ impl Log {
     fn read_once(
         &self,
         generation: u64,
-        mut wanted: Wanted<'_>,
+        mut wanted: WantedEntries<'_>,
         mut left_bytes: usize,
     ) -> io::Result<Vec<StoredEntry>> {
         let mut entries: Vec<StoredEntry> = Vec::new();
@@ -83,7 +83,7 @@ impl Log {
     fn read_part(
         &self,
         generation: u64,
-        wanted: Wanted<'_>,
+        wanted: WantedEntries<'_>,
         max_bytes: usize,
     ) -> io::Result<Vec<StoredEntry>> {
         let locked = self.inner.shared.lock();
@@ -123,7 +123,7 @@ impl Log {
         };
         drop(locked);
         let file = self.inner.shared.open_files.get(&*self.inner.disk, id, &path);
-        file.and_then(|file| read_entries(&*file, range, Wanted { from, to, ..wanted }, max_bytes))
+        file.and_then(|file| read_entries(&*file, range, WantedEntries { from, to, ..wanted }, max_bytes))
             .map_err(|error| self.suspect(generation, from, error))
     }
 }

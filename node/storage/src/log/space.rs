@@ -26,9 +26,9 @@ pub struct Reserved {
 }
 
 /// Keeps the log from reserving more disk space, until it is dropped. See [`Log::lend`].
-pub struct Loan(Arc<Shared>);
+pub struct ReserveLoan(Arc<Shared>);
 
-impl Drop for Loan {
+impl Drop for ReserveLoan {
     fn drop(&mut self) {
         self.0.lock().demand.loans -= 1;
     }
@@ -72,10 +72,10 @@ impl Log {
     }
 
     /// Gives up to `bytes` of the reserved space to another file. `done` is called when they are free.
-    pub fn lend(&self, bytes: u64, done: Done) -> Loan {
+    pub fn lend(&self, bytes: u64, done: Done) -> ReserveLoan {
         self.inner.shared.lock().demand.loans += 1;
         self.command(done, |_, done| Task::Lend { bytes, done });
-        Loan(Arc::clone(&self.inner.shared))
+        ReserveLoan(Arc::clone(&self.inner.shared))
     }
 
     /// Returns how much of the reserved disk space was left at the last check, in bytes.

@@ -67,9 +67,9 @@ pub async fn serve(
 type Accept<'a> = Option<&'a mut (dyn FnMut(Channel) + Send)>;
 
 /// Ends all channels when it is dropped.
-struct Ending(Arc<Shared>, io::ErrorKind);
+struct EndOnDrop(Arc<Shared>, io::ErrorKind);
 
-impl Drop for Ending {
+impl Drop for EndOnDrop {
     fn drop(&mut self) {
         self.0.end(self.1);
     }
@@ -81,7 +81,7 @@ async fn run(
     output: impl AsyncWrite + Unpin,
     accept: Accept<'_>,
 ) {
-    let mut ending = Ending(shared.clone(), io::ErrorKind::UnexpectedEof);
+    let mut ending = EndOnDrop(shared.clone(), io::ErrorKind::UnexpectedEof);
     let ended = tokio::select! {
         biased;
         ended = send(&shared, output) => ended,

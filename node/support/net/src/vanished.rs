@@ -39,17 +39,17 @@ const SHORT_TABLE: usize = 1_000;
 const LONGEST_REST: Duration = Duration::from_secs(30);
 
 /// The address of the peer, and this machine's.
-type Ends = (SocketAddr, SocketAddr);
+type SocketAddresses = (SocketAddr, SocketAddr);
 
 /// The open connections of one port.
 #[derive(Default)]
 pub struct Watch {
-    open: Mutex<BTreeMap<Ends, Watched>>,
+    open: Mutex<BTreeMap<SocketAddresses, WatchedSocket>>,
     suspected: Notify,
 }
 
 #[derive(Default)]
-struct Watched {
+struct WatchedSocket {
     /// When a look first found unanswered packets, and how many.
     unanswered: Option<(Instant, u32)>,
     /// The number of unanswered packets at the last look.
@@ -62,7 +62,7 @@ struct Watched {
 /// Keeps a connection in a [`Watch`] until it is dropped.
 pub(crate) struct Entry {
     watch: Arc<Watch>,
-    ends: Ends,
+    ends: SocketAddresses,
     pub(crate) vanished: CancellationToken,
 }
 
@@ -72,7 +72,7 @@ impl Drop for Entry {
     }
 }
 
-impl Watched {
+impl WatchedSocket {
     /// Notes that the last `count` packets are unanswered, and returns whether the machine has vanished.
     fn has_vanished(&mut self, count: u32, now: Instant) -> bool {
         // A lower count shows that an answer has come in between.
@@ -86,7 +86,7 @@ impl Watched {
 
 impl Watch {
     pub(crate) fn add(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Entry {
-        let (ends, watched) = ((plain(peer), plain(local)), Watched::default());
+        let (ends, watched) = ((plain(peer), plain(local)), WatchedSocket::default());
         let vanished = watched.vanished.clone();
         self.open.lock().insert(ends, watched);
         Entry {
@@ -112,7 +112,7 @@ impl Watch {
         self.edit(peer, |watched| watched.is_shared = true);
     }
 
-    fn edit(&self, peer: SocketAddr, edit: impl Fn(&mut Watched)) {
+    fn edit(&self, peer: SocketAddr, edit: impl Fn(&mut WatchedSocket)) {
         let (peer, mut open) = (plain(peer), self.open.lock());
         let from_peer = open.range_mut((peer, SocketAddr::from(([0; 4], 0)))..);
         for (_, watched) in from_peer.take_while(|(ends, _)| ends.0 == peer) {
@@ -154,7 +154,7 @@ impl Watch {
     }
 
     /// Ends the connections of vanished machines. Returns whether any connection is suspected.
-    fn judge(&self, counts: &BTreeMap<Ends, u32>, now: Instant) -> bool {
+    fn judge(&self, counts: &BTreeMap<SocketAddresses, u32>, now: Instant) -> bool {
         let mut has_suspects = false;
         for (ends, watched) in self.open.lock().iter_mut() {
             if watched.has_vanished(counts.get(ends).copied().unwrap_or(0), now) {
@@ -192,7 +192,7 @@ fn sum_of_timeouts(counters: &str) -> Option<u64> {
 }
 
 /// Returns the sockets whose last packets are unanswered, with the number of these packets, and the number of all sockets. Blocks.
-fn unanswered_packets() -> io::Result<(BTreeMap<Ends, u32>, usize)> {
+fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
     let (mut counts, mut sockets) = (BTreeMap::new(), 0);
     for (path, is_optional) in [("/proc/self/net/tcp", false), ("/proc/self/net/tcp6", true)] {
         let table = match File::open(path) {
@@ -208,7 +208,7 @@ fn unanswered_packets() -> io::Result<(BTreeMap<Ends, u32>, usize)> {
 }
 
 /// Returns `None` for the heading, and for a socket without unanswered packets.
-fn parse(line: &str) -> Option<(Ends, u32)> {
+fn parse(line: &str) -> Option<(SocketAddresses, u32)> {
     let mut fields = line.split_ascii_whitespace();
     let (local, peer, timer) = (fields.nth(1)?, fields.next()?, fields.nth(2)?);
     let (retransmissions, probes) = (fields.next()?, fields.nth(1)?);
@@ -276,7 +276,7 @@ mod tests {
 
     /// Returns the number of the first look that ends a connection with these counts.
     fn ended_at(counts: &[u32]) -> Option<u32> {
-        let (mut watched, start) = (Watched::default(), Instant::now());
+        let (mut watched, start) = (WatchedSocket::default(), Instant::now());
         let mut looks = (0..).zip(counts);
         let found = looks.find(|(look, count)| watched.has_vanished(**count, start + PERIOD * *look));
         found.map(|(look, _)| look)

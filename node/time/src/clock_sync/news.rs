@@ -6,7 +6,7 @@ use crate::{MS, SECOND, US, peer::Restart};
 
 /// An event of the clock synchronisation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum SyncEvent {
     Synchronised {
         bound_ns: i64,
     },
@@ -37,7 +37,7 @@ pub enum News {
     Discarded(String, Restart),
 }
 
-impl News {
+impl SyncEvent {
     /// Returns whether the event is a sudden jump of a clock.
     pub fn is_step(&self) -> bool {
         matches!(self, Self::ClusterSet { .. } | Self::ClockSet { .. })
@@ -55,7 +55,7 @@ impl News {
     }
 }
 
-impl fmt::Display for News {
+impl fmt::Display for SyncEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Synchronised { bound_ns } => {
@@ -132,16 +132,16 @@ mod tests {
 
     #[test]
     fn an_event_text_gives_the_direction_of_the_offset() {
-        let text = |news: News| news.to_string();
+        let text = |news: SyncEvent| news.to_string();
         assert_eq!(
-            text(News::ClockSet { by_ns: -5 * SECOND }),
+            text(SyncEvent::ClockSet { by_ns: -5 * SECOND }),
             "this machine's clock was set 5.000 s back"
         );
         assert_eq!(
-            text(News::ClusterSet { by_ns: 8 * SECOND }),
+            text(SyncEvent::ClusterSet { by_ns: 8 * SECOND }),
             "cluster time was set 8.000 s ahead"
         );
-        let started = News::Started { ahead_ns: -40 * MS };
+        let started = SyncEvent::Started { ahead_ns: -40 * MS };
         assert_eq!(text(started), "started cluster time 40.0 ms behind this clock");
     }
 }

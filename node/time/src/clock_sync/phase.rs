@@ -2,7 +2,7 @@
 //! node's monotonic time to cluster time.
 
 use super::{
-    BOOTSTRAP_WAIT_NS, ClockSync, FOLLOW_PPB, FOLLOW_S, LEAVE_DELAY_NS, News, Now, STEP_NS, SYNCHRONISED_NS,
+    BOOTSTRAP_WAIT_NS, ClockSync, FOLLOW_PPB, FOLLOW_S, LEAVE_DELAY_NS, SyncEvent, Now, STEP_NS, SYNCHRONISED_NS,
     news::span,
 };
 use crate::{
@@ -117,7 +117,7 @@ impl ClockSync {
                 agreed_ns: Some(agreed_ns),
             };
         }
-        self.news.push(News::Started {
+        self.news.push(SyncEvent::Started {
             ahead_ns: agreed.middle(),
         });
         self.start_model(
@@ -176,7 +176,7 @@ impl ClockSync {
             let by_ns = ahead_ns.saturating_sub(before.ahead_at(now.mono_ns));
             if by_ns.saturating_abs() > SAME_TIME_NS {
                 self.cluster_steps += 1;
-                self.news.push(News::ClusterSet { by_ns });
+                self.news.push(SyncEvent::ClusterSet { by_ns });
             }
         }
         Phase::Steady {

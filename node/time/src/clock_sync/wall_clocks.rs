@@ -1,6 +1,6 @@
 //! Finds the wall clocks that disagree with the majority.
 
-use super::{ClockSync, News, Now, TOLERANCE_NS, View};
+use super::{ClockSync, SyncEvent, Now, TOLERANCE_NS, View};
 use crate::{Interval, marzullo::agreement};
 
 impl ClockSync {
@@ -42,7 +42,7 @@ impl ClockSync {
         for (place, off_ns) in &self.view.falsetickers {
             if !is_in(before, *place) {
                 let (name, off_ns) = (self.name_of(*place), *off_ns);
-                self.news.push(News::Outvoted { name, off_ns });
+                self.news.push(SyncEvent::Outvoted { name, off_ns });
             }
         }
         for (place, _) in before {
@@ -53,7 +53,7 @@ impl ClockSync {
                 });
                 if is_heard && self.view.agreement.is_some() {
                     let name = self.name_of(*place);
-                    self.news.push(News::AgreesAgain { name });
+                    self.news.push(SyncEvent::AgreesAgain { name });
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 mod steps_back;
 
-use wiber_time::{MS, News, SECOND, US};
+use wiber_time::{MS, SyncEvent, SECOND, US};
 
 use crate::support::{LOOPBACK, Machine, Net, SeededRng, World};
 
@@ -57,7 +57,7 @@ fn a_clock_five_seconds_off_is_reported_within_three_seconds() {
         let agrees = world.nodes[0]
             .news
             .iter()
-            .any(|(_, news)| matches!(news, News::AgreesAgain { name } if name == "n3"));
+            .any(|(_, news)| matches!(news, SyncEvent::AgreesAgain { name } if name == "n3"));
         assert!(agrees);
     }
 }
@@ -246,7 +246,7 @@ fn an_outvoted_clock_is_reported_once() {
         world.run(500 * MS);
         world.tell_members();
     }
-    let told = |news: &&(i64, News)| matches!(news.1, News::Outvoted { .. });
+    let told = |news: &&(i64, SyncEvent)| matches!(news.1, SyncEvent::Outvoted { .. });
     assert_eq!(world.nodes[0].news.iter().filter(told).count(), 1);
     assert!(world.is_named(2));
 }

@@ -4,7 +4,7 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use wiber_protocol::probe::ClockAnswer;
-use wiber_time::{ClockSync, MS, News, Now, SECOND, Stamp, US, clock_sync::Own, drifted, peer::Outcome};
+use wiber_time::{ClockSync, MS, SyncEvent, Now, SECOND, Stamp, US, clock_sync::ClockIdentity, drifted, peer::Outcome};
 
 /// A small random number generator (splitmix64) whose seed makes runs repeatable.
 pub(crate) struct SeededRng(pub(crate) u64);
@@ -78,7 +78,7 @@ pub(crate) struct Node {
     pub(crate) asleep: bool,
     /// The last cluster time that was read while the node was synchronised.
     last_ns: Option<i64>,
-    pub(crate) news: Vec<(i64, News)>,
+    pub(crate) news: Vec<(i64, SyncEvent)>,
     /// The process is paused until this time, and handles waiting events afterwards.
     paused_until_ns: i64,
     /// Whether the node runs an older release, which never sets cluster time back by itself.
@@ -529,7 +529,7 @@ fn peer_place(of: usize, other: usize) -> usize {
 }
 
 fn clock_sync(place: usize, size: usize, run: u64) -> ClockSync {
-    let own = Own {
+    let own = ClockIdentity {
         name: name(place),
         machine: 1,
         run,

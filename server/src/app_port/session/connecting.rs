@@ -7,7 +7,7 @@ use crate::{
     app_port::{
         limits::Rate,
         refusal::Refusal,
-        roster::Seat,
+        roster::RegisteredSocket,
         token::Claims,
         user::User,
         wire::{
@@ -70,7 +70,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) async fn refresh(&self, user: &User, seat: &Seat, token: &str) -> Result<Refreshed, Refusal> {
+    pub(super) async fn refresh(&self, user: &User, seat: &RegisteredSocket, token: &str) -> Result<Refreshed, Refusal> {
         let claims = match Claims::verify(&self.port.keys, token, None, now_ms()) {
             // After an error in the answer, an SDK would not connect again.
             Err(refusal) if refusal == Refusal::EXPIRED_TOKEN => return Err(Refusal::EXPIRED),
@@ -88,7 +88,7 @@ impl Session {
     }
 
     /// Gives the socket the rights and the lifetime of a token. Returns the seconds until the next refresh.
-    async fn adopt(&self, user: &User, seat: &Seat, claims: Claims) -> Result<u32, Refusal> {
+    async fn adopt(&self, user: &User, seat: &RegisteredSocket, claims: Claims) -> Result<u32, Refusal> {
         user.take(Rate::Reads)?;
         let admission = self.port.store.admit(user, claims.issued_s()).await?;
         seat.watch(&self.port.store, admission, &self.mailbox);

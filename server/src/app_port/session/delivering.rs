@@ -15,8 +15,8 @@ use super::{
 };
 use crate::app_port::{
     cursor::{Cursor, Stop},
-    mailbox::Letter,
-    refusal::{Ending, Refusal},
+    mailbox::MailboxItem,
+    refusal::{UnsubscribeReason, Refusal},
     rights::Right,
     user::User,
     wire::reply::{Pushed, Reply, Repositioned},
@@ -34,12 +34,12 @@ impl Session {
         let (mut state, mut frames) = (self.state.lock(), Vec::new());
         for letter in self.mailbox.take(context.waker())? {
             match (letter, self.user()) {
-                (Letter::Frame(frame), _) => frames.push(frame),
-                (Letter::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
+                (MailboxItem::Frame(frame), _) => frames.push(frame),
+                (MailboxItem::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
                     frames.push(frame);
                 }
-                (Letter::End(channel, ending), Some(user)) => self.end(&mut state, user, &channel, ending),
-                (Letter::About(..) | Letter::End(..), _) => {}
+                (MailboxItem::End(channel, ending), Some(user)) => self.end(&mut state, user, &channel, ending),
+                (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
             }
         }
         let (mut place, mut bytes) = (0, 0);
@@ -55,7 +55,7 @@ impl Session {
                 }
                 Poll::Ready(Err(_)) => {
                     let channel = subscription.listener.channel.clone();
-                    self.end(&mut state, user, &channel, Ending::Resubscribe);
+                    self.end(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
                 }
             }
             if bytes >= BATCH_BYTES {

@@ -6,9 +6,9 @@ use super::{Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
-        refusal::{Ending, Refusal},
+        refusal::{UnsubscribeReason, Refusal},
         rights::Right,
-        roster::{Hears, Listener},
+        roster::{WantedEvents, Listener},
         store::Following,
         token::Claims,
         user::User,
@@ -18,7 +18,7 @@ use crate::{
         },
     },
     cluster::now_ms,
-    people::Present,
+    people::PresenceGuard,
 };
 
 /// With this bit of `flag`, a client wants an error instead of a subscription that has not recovered.
@@ -47,7 +47,7 @@ pub(super) struct Subscription {
     pub listener: Listener,
     pub opener: Opener,
     pub source: Source,
-    present: Option<Present>,
+    present: Option<PresenceGuard>,
     expires_ms: i64,
 }
 
@@ -123,9 +123,9 @@ impl Session {
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
             // In such a channel, the JavaScript SDK takes a Protobuf publication without an offset for offset 0.
-            Opener::Claim => Hears::News,
-            Opener::Client if !asked.join_leave => Hears::Typing,
-            Opener::Client if user.may(Right::Presence, &asked.channel) => Hears::Joins,
+            Opener::Claim => WantedEvents::News,
+            Opener::Client if !asked.join_leave => WantedEvents::Typing,
+            Opener::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
             Opener::Client => return Err(Refusal::DENIED),
         };
         let listener = self.port.roster.listener(user, &asked.channel, hears)?;
@@ -211,14 +211,14 @@ impl Session {
         } in &mut state.subscriptions
         {
             let may = |right| user.may(right, &listener.channel);
-            if !may(Right::Subscribe) || listener.hears() == Hears::Joins && !may(Right::Presence) {
+            if !may(Right::Subscribe) || listener.hears() == WantedEvents::Joins && !may(Right::Presence) {
                 denied.push(listener.channel.clone());
             } else if present.is_some() != may(Right::Presence) {
                 *present = self.port.store.join(user, &listener.channel);
             }
         }
         for channel in denied {
-            self.end(state, user, &channel, Ending::Denied);
+            self.end(state, user, &channel, UnsubscribeReason::Denied);
         }
     }
 
@@ -235,7 +235,7 @@ impl Session {
                 .find(|found| found.expires_ms <= now_ms)
         {
             let channel = expired.listener.channel.clone();
-            self.end(&mut state, user, &channel, Ending::Expired);
+            self.end(&mut state, user, &channel, UnsubscribeReason::Expired);
         }
         let next_ms = state
             .subscriptions
@@ -246,11 +246,11 @@ impl Session {
     }
 
     /// Ends a subscription, and tells the client.
-    pub(super) fn end(&self, state: &mut State, user: &User, channel: &str, ending: Ending) {
+    pub(super) fn end(&self, state: &mut State, user: &User, channel: &str, ending: UnsubscribeReason) {
         let Some(subscription) = state.find(channel) else {
             return;
         };
-        if subscription.opener == Opener::Claim && ending != Ending::Denied {
+        if subscription.opener == Opener::Claim && ending != UnsubscribeReason::Denied {
             self.mailbox.close(Refusal::RECONNECT);
         } else if !subscription.is_lapsed() {
             let (code, reason) = ending.code_and_reason();
@@ -262,7 +262,7 @@ impl Session {
                 }),
             ));
         }
-        if ending == Ending::Resubscribe {
+        if ending == UnsubscribeReason::Resubscribe {
             subscription.source = Source::Lapsed;
             subscription.expires_ms = subscription.expires_ms.min(now_ms() + LAPSE_MS);
         } else {

@@ -16,12 +16,12 @@ const STATUS_DELAY: Duration = Duration::from_secs(3);
 
 /// What users may still take, according to the statuses.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct FreeCapacity {
     topics: u64,
     bytes: u64,
 }
 
-impl Room {
+impl FreeCapacity {
     pub(super) fn of(status: &NodeStatus) -> Self {
         let dead_bytes = status.cleaning.map_or(0, |cleaning| cleaning.dead_bytes);
         Self::new(
@@ -76,7 +76,7 @@ impl Headroom {
     /// Counts a message, or refuses it.
     pub(super) fn take(
         &mut self,
-        room: Room,
+        room: FreeCapacity,
         bytes: usize,
         is_new_topic: bool,
         now: Instant,
@@ -104,7 +104,7 @@ mod tests {
             free_bytes: 250,
             full_in_s: None,
         };
-        let room = Room::new(Some(LimitUse { used: 6, max: 10 }), Some(&disk), 50);
+        let room = FreeCapacity::new(Some(LimitUse { used: 6, max: 10 }), Some(&disk), 50);
         let (mut headroom, now) = (Headroom::default(), Instant::now());
         let results = [(1, true), (1, true), (1, true), (97, false), (1, false)]
             .map(|(bytes, is_new)| headroom.take(room, bytes, is_new, now).err());

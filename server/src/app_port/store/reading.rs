@@ -10,8 +10,8 @@ use wiber_protocol::conversation::{Conversation, MAX_CONVERSATIONS};
 use super::Store;
 use crate::{
     app_port::{
-        limits::{Pace, Rate},
-        position::{Epoch, Extent},
+        limits::{WaitingRateLimit, Rate},
+        position::{Epoch, StoredOffsets},
         refusal::Refusal,
         rights::{PERSONAL_PREFIX, Right},
         user::User,
@@ -66,7 +66,7 @@ impl Store {
         if channel.starts_with(PERSONAL_PREFIX) {
             return Ok(None);
         }
-        let recovered = |extent: &Extent| {
+        let recovered = |extent: &StoredOffsets| {
             saved
                 .filter(|(offset, epoch)| extent.continues(*offset, epoch))
                 .map(|(offset, _)| offset)
@@ -199,9 +199,9 @@ impl Store {
         Ok(page)
     }
 
-    pub(super) async fn extent(&self, topic: &str) -> Result<Extent, Refusal> {
+    pub(super) async fn extent(&self, topic: &str) -> Result<StoredOffsets, Refusal> {
         match Box::pin(self.messages.topic_end(topic)).await {
-            Ok(end) => Ok(Extent::from(&end)),
+            Ok(end) => Ok(StoredOffsets::from(&end)),
             Err(EndError::Refused(reason)) => Err(self.rejected(&reason)),
             Err(error) => Err(self.unread(&ReadError::Unavailable(error.to_string()))),
         }
@@ -268,7 +268,7 @@ pub(super) async fn pace(user: &User, sizes: Vec<usize>) {
     let now = Instant::now();
     if let Some(until) = sizes
         .into_iter()
-        .filter_map(|bytes| user.account.spend(Pace::Records, bytes, now))
+        .filter_map(|bytes| user.account.spend(WaitingRateLimit::Records, bytes, now))
         .max()
     {
         sleep_until(until).await;

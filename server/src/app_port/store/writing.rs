@@ -6,7 +6,7 @@ use tokio::time::{Instant, timeout};
 use wiber_client::{Consistency, Publish, PublishError, Published};
 use wiber_protocol::{conversation::HEADER_SENDER, line::check_id};
 
-use super::{Store, headroom::Room};
+use super::{Store, headroom::FreeCapacity};
 use crate::{
     app_figures::Cause,
     app_port::{
@@ -112,9 +112,9 @@ impl Store {
     ) -> Result<Published, Refusal> {
         let room = self
             .cluster
-            .of_live_members(Room::of)
+            .of_live_members(FreeCapacity::of)
             .into_iter()
-            .reduce(Room::least);
+            .reduce(FreeCapacity::least);
         let room = room
             .ok_or_else(|| self.logged(&"no node's admin port reports its status", Refusal::UNAVAILABLE))?;
         let taken = self

@@ -13,26 +13,26 @@ const GAP_US: i64 = 256;
 
 /// The steps of one term, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Step {
+pub(super) enum TermPhase {
     Asks,
     Leads,
     LeaderLost,
 }
 
 #[derive(Debug)]
-struct Placed {
+struct OrderedEvent {
     cluster: Option<ClusterId>,
-    step: (u64, Step),
+    step: (u64, TermPhase),
     order_us: i64,
 }
 
 /// The places of the newest [`MAX_CLUSTER_EVENTS`] steps.
 #[derive(Debug, Default)]
-pub(super) struct CausalOrder(VecDeque<Placed>);
+pub(super) struct CausalOrder(VecDeque<OrderedEvent>);
 
 impl CausalOrder {
     /// Returns the sort key for a step of a term: `at_us`, unless that is before an earlier step or after a later one.
-    pub(super) fn place(&mut self, cluster: Option<ClusterId>, step: (u64, Step), at_us: i64) -> i64 {
+    pub(super) fn place(&mut self, cluster: Option<ClusterId>, step: (u64, TermPhase), at_us: i64) -> i64 {
         let (mut after_us, mut before_us) = (i64::MIN, i64::MAX);
         for placed in self.0.iter().filter(|placed| placed.cluster == cluster) {
             match placed.step.cmp(&step) {
@@ -48,7 +48,7 @@ impl CausalOrder {
         if self.0.len() == MAX_CLUSTER_EVENTS {
             self.0.pop_front();
         }
-        self.0.push_back(Placed {
+        self.0.push_back(OrderedEvent {
             cluster,
             step,
             order_us,
@@ -69,9 +69,9 @@ mod tests {
     #[test]
     fn steps_are_ordered_whatever_their_times_and_their_arrival() {
         let steps = [
-            ((2, Step::LeaderLost), 9_000),
-            ((3, Step::Asks), 8_000),
-            ((3, Step::Leads), 1_000),
+            ((2, TermPhase::LeaderLost), 9_000),
+            ((3, TermPhase::Asks), 8_000),
+            ((3, TermPhase::Leads), 1_000),
         ];
         for arrival in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let (mut order, mut keys) = (CausalOrder::default(), [0; 3]);
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn the_terms_of_a_new_cluster_start_again() {
         let mut order = CausalOrder::default();
-        order.place(Some(ClusterId(1)), (9, Step::Leads), 1_000);
-        assert_eq!(order.place(Some(ClusterId(2)), (1, Step::Asks), 5_000), 5_000);
+        order.place(Some(ClusterId(1)), (9, TermPhase::Leads), 1_000);
+        assert_eq!(order.place(Some(ClusterId(2)), (1, TermPhase::Asks), 5_000), 5_000);
     }
 }

@@ -9,7 +9,7 @@ use wiber_protocol::{
     status::NodeStatus,
 };
 
-use super::{ViewBuilder, causal_order::Step};
+use super::{ViewBuilder, causal_order::TermPhase};
 use crate::cluster::{
     clock_events,
     event_texts::{self, EventContext, EventText, GatewayAction},
@@ -36,7 +36,7 @@ impl ViewBuilder {
             Some(node),
             at_ms * 1_000,
             event_text,
-            led_term.map(|_| Step::LeaderLost),
+            led_term.map(|_| TermPhase::LeaderLost),
         );
         text
     }
@@ -55,8 +55,8 @@ impl ViewBuilder {
             return;
         };
         let step = match (event.kind, &event.detail) {
-            (EventKind::Role, Some(detail)) if detail.starts_with("asks") => Some(Step::Asks),
-            (EventKind::Role, Some(detail)) if detail.starts_with("leads") => Some(Step::Leads),
+            (EventKind::Role, Some(detail)) if detail.starts_with("asks") => Some(TermPhase::Asks),
+            (EventKind::Role, Some(detail)) if detail.starts_with("leads") => Some(TermPhase::Leads),
             _ => None,
         };
         // The event is listed by cluster time, because the node's own clock may be wrong.
@@ -127,7 +127,7 @@ impl ViewBuilder {
         node: Option<usize>,
         at_us: i64,
         event_text: EventText,
-        step: Option<Step>,
+        step: Option<TermPhase>,
     ) {
         let EventText { term, text, alarm } = event_text;
         let node = node.map(|node| &self.nodes[node].view);

@@ -1,6 +1,6 @@
 //! Shows that the gateway has frozen or resumed a node.
 
-use super::{ViewBuilder, causal_order::Step};
+use super::{ViewBuilder, causal_order::TermPhase};
 use crate::cluster::{event_texts::EventText, pace::Urgency};
 
 impl ViewBuilder {
@@ -32,7 +32,7 @@ impl ViewBuilder {
             Some(node),
             at_ms * 1_000,
             event,
-            led_term.map(|_| Step::LeaderLost),
+            led_term.map(|_| TermPhase::LeaderLost),
         );
         self.update_cut();
         text

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_protocol::status::{NodeStatus, Role};
 
-use super::{TrackedNode, ViewBuilder, causal_order::Step};
+use super::{TrackedNode, ViewBuilder, causal_order::TermPhase};
 use crate::cluster::pace::Urgency;
 
 /// Silence is counted in ticks of this length, so that a time in which the gateway did not run counts as one tick.
@@ -92,7 +92,7 @@ impl ViewBuilder {
                 let led_term = liveness.led_term.take();
                 self.nodes[node].set_live(false);
                 let text = self.event_context().describe_silence(node, led_term);
-                let step = led_term.map(|_| Step::LeaderLost);
+                let step = led_term.map(|_| TermPhase::LeaderLost);
                 self.add_step(Some(node), since_ms * 1_000, text, step);
                 self.update_cut();
             }

@@ -41,7 +41,7 @@ pub(super) struct Source<'a> {
 
 /// Where a request comes from.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum RequestOrigin {
     /// From this machine, directly or through a forwarded port. Needs no token.
     Local,
     /// From this machine, but to this other host name. Needs a token, because it may be DNS rebinding.
@@ -54,7 +54,7 @@ pub(super) enum Place {
 
 impl Source<'_> {
     /// Returns where the request comes from, or the reason why it is rejected even with a token.
-    pub(super) fn check(&self) -> Result<Place, Denied> {
+    pub(super) fn check(&self) -> Result<RequestOrigin, Denied> {
         let (name, port) = self.host()?;
         if let Some(url) = self.public_url
             && !url
@@ -69,7 +69,7 @@ impl Source<'_> {
             && self.allowed_origins.iter().any(|allowed| allowed == origin)
             && !self.is_own_origin(origin, name, port)
         {
-            return Ok(Place::OtherOrigin);
+            return Ok(RequestOrigin::OtherOrigin);
         }
         let is_upgrade = self.headers.contains_key(header::UPGRADE);
         let is_read = matches!(*self.method, Method::GET | Method::HEAD | Method::OPTIONS) && !is_upgrade;
@@ -87,11 +87,11 @@ impl Source<'_> {
         let is_proxied =
             self.public_url.is_some() || PROXY_HEADERS.iter().any(|name| self.headers.contains_key(*name));
         Ok(if is_proxied || !self.peer.to_canonical().is_loopback() {
-            Place::Remote
+            RequestOrigin::Remote
         } else if is_loopback_name(name) {
-            Place::Local
+            RequestOrigin::Local
         } else {
-            Place::ForeignHost(name.to_owned())
+            RequestOrigin::ForeignHost(name.to_owned())
         })
     }
 

@@ -100,7 +100,7 @@ from_params!(JobPart {
 });
 
 /// A request about one job.
-struct Asked {
+struct JobLookup {
     gateway: GatewayState,
     role: UserRole,
     client: Client,
@@ -108,7 +108,7 @@ struct Asked {
     part: JobPart,
 }
 
-impl FromRequestParts<GatewayState> for Asked {
+impl FromRequestParts<GatewayState> for JobLookup {
     type Rejection = ApiError;
 
     async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, ApiError> {
@@ -138,7 +138,7 @@ impl FromRequestParts<GatewayState> for Asked {
     }
 }
 
-impl Describe for Asked {
+impl Describe for JobLookup {
     fn describe(operation: &mut Operation<'_>) {
         PathOf::<String>::describe(operation);
         QueryOf::<JobPart>::describe(operation);
@@ -146,7 +146,7 @@ impl Describe for Asked {
     }
 }
 
-impl Asked {
+impl JobLookup {
     async fn outline_of(&self, job: &JobHandle) -> Result<Option<JobRecord>, ApiError> {
         unless_out(&self.gateway, async { job.outline().await.map_err(queue_error) }).await
     }
@@ -253,7 +253,7 @@ pub(super) fn take_values(job: &mut JobRecord) -> Result<[Option<Vec<u8>>; 2], A
     ])
 }
 
-async fn outline(asked: Asked) -> Result<Json<JobOutline>, ApiError> {
+async fn outline(asked: JobLookup) -> Result<Json<JobOutline>, ApiError> {
     let job = asked.outline_of(&asked.job).await?;
     let (id, mut newer_serial) = (job.as_ref().map_or(asked.job.id(), |job| &job.id), None);
     if asked.part.serial.is_some() && !id.is_empty() {
@@ -267,20 +267,20 @@ async fn outline(asked: Asked) -> Result<Json<JobOutline>, ApiError> {
     Ok(Json(JobOutline { job, newer_serial }))
 }
 
-async fn texts(asked: Asked) -> Result<Json<JobTexts>, ApiError> {
+async fn texts(asked: JobLookup) -> Result<Json<JobTexts>, ApiError> {
     let mut job = whole(&asked.find().await?.0).await?;
     let [data, result] = take_values(&mut job)?.map(|bytes| bytes.as_deref().map(Content::of));
     job.steps.clear();
     Ok(Json(JobTexts { job, data, result }))
 }
 
-async fn value(asked: Asked) -> Result<Json<Content>, ApiError> {
+async fn value(asked: JobLookup) -> Result<Json<Content>, ApiError> {
     Ok(Json(Content::of(&asked.value().await?)))
 }
 
 async fn download(
     Extension(connection): Extension<Arc<Connection>>,
-    asked: Asked,
+    asked: JobLookup,
 ) -> Result<Download, ApiError> {
     let part = match asked.part.step {
         Some(_) => "step",
@@ -291,7 +291,7 @@ async fn download(
     Download::new(&connection, name, stream::iter([Ok(bytes)]))
 }
 
-async fn children(asked: Asked) -> Result<Json<ListedChildren>, ApiError> {
+async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
     let (job, step) = asked.find().await?;
     let (join, until) = (step.ok_or_else(no_part)?.name, Instant::now() + SEARCH_TIME);
     let states: Vec<_> = asked

@@ -39,7 +39,7 @@ const LISTING: Budget = Budget {
 /// Records in the order of their offsets, and the offset of the next stored record or else of the topic's end.
 pub(super) type Chunk = (Vec<RecordDetails>, u64);
 /// The matches, oldest first, and the offsets that were searched.
-type Found = (Vec<Preview>, Range<u64>);
+type ScanResult = (Vec<Preview>, Range<u64>);
 
 pub(super) trait Source {
     /// Reads up to `limit` records and [`READ_BYTES`] from the offset `from` on. A larger record comes alone.
@@ -82,7 +82,7 @@ impl<S: Source> Scan<S> {
         }
     }
 
-    pub(super) async fn forward(mut self, range: Range<u64>) -> Result<Found, ReadError> {
+    pub(super) async fn forward(mut self, range: Range<u64>) -> Result<ScanResult, ReadError> {
         let mut cursor = range.start;
         while cursor < range.end && self.may_continue() {
             let (records, next) = self.read(cursor..range.end).await?;
@@ -93,7 +93,7 @@ impl<S: Source> Scan<S> {
         Ok((self.matches, range.start..cursor))
     }
 
-    pub(super) async fn backward(mut self, range: Range<u64>) -> Result<Found, ReadError> {
+    pub(super) async fn backward(mut self, range: Range<u64>) -> Result<ScanResult, ReadError> {
         let (mut cursor, mut span, mut may_grow) = (range.end, 1, true);
         while cursor > range.start && self.may_continue() {
             let from = cursor.saturating_sub(span).max(range.start);

@@ -2,7 +2,7 @@
 
 use wiber_api::words::{grouped, list};
 
-use super::facts::{Facts, Round, ballot};
+use super::facts::{ElectionFacts, VoteRound, ballot};
 use crate::trace::exchange::Exchange;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    pub(super) fn of(facts: &Facts<'_>, round: &Round<'_>, rpc: &Exchange<'_>) -> Self {
+    pub(super) fn of(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, rpc: &Exchange<'_>) -> Self {
         let asked = ballot(rpc.sent).or(ballot(rpc.received));
         let Some((asked, answer)) = asked.zip(ballot(rpc.answered).or(ballot(rpc.returned))) else {
             return if facts.vote_of(rpc.to) == Some(round.asker) && !round.is_trial {
@@ -43,8 +43,8 @@ impl Answer {
     /// Returns the sentence and the explanation for the voters of `rpcs`, which all gave this answer.
     pub(super) fn told(
         self,
-        facts: &Facts<'_>,
-        round: &Round<'_>,
+        facts: &ElectionFacts<'_>,
+        round: &VoteRound<'_>,
         rpcs: &[Exchange<'_>],
     ) -> (String, String) {
         let who = list(&rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>());

@@ -8,11 +8,11 @@ use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     draft::{Change, Draft},
-    facts::{Cause, Facts},
+    facts::{Cause, ElectionFacts},
 };
 
 /// `voted_us` is the time of the last step so far.
-pub(super) fn steps(facts: &Facts<'_>, voted_us: i64) -> Vec<Draft> {
+pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<Draft> {
     let Some(winner) = facts.winner else {
         return vec![undecided(facts, voted_us)];
     };
@@ -54,13 +54,13 @@ pub(super) fn steps(facts: &Facts<'_>, voted_us: i64) -> Vec<Draft> {
     vec![wins, commits]
 }
 
-fn follows(draft: Draft, facts: &Facts<'_>, node: &str) -> Draft {
+fn follows(draft: Draft, facts: &ElectionFacts<'_>, node: &str) -> Draft {
     draft
         .change(node, Change::Role(Role::Follower))
         .change(node, Change::Term(facts.term))
 }
 
-fn settles(facts: &Facts<'_>, commit: &TraceEvent, first_index: Option<u64>, won_us: i64) -> Draft {
+fn settles(facts: &ElectionFacts<'_>, commit: &TraceEvent, first_index: Option<u64>, won_us: i64) -> Draft {
     let winner = &commit.node;
     let inherited = match first_index
         .zip(commit.first_index)
@@ -86,7 +86,7 @@ fn settles(facts: &Facts<'_>, commit: &TraceEvent, first_index: Option<u64>, won
     )
 }
 
-fn undecided(facts: &Facts<'_>, at_us: i64) -> Draft {
+fn undecided(facts: &ElectionFacts<'_>, at_us: i64) -> Draft {
     let (jargon, explanation) = match facts.candidacies.len() {
         0 => (
             "failed pre-vote",
@@ -113,7 +113,7 @@ fn undecided(facts: &Facts<'_>, at_us: i64) -> Draft {
 }
 
 /// Returns the step in which the lost leader comes back, if it did so in this term and after `over_us`.
-pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
+pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft> {
     let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
         return None;
     };

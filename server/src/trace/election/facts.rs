@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wiber_protocol::event::{Ballot, EventKind, RpcKind, TraceEvent};
 
 use crate::trace::{
-    exchange::{Exchange, Shifts},
+    exchange::{Exchange, TimeCorrections},
     roster::Roster,
 };
 
@@ -27,7 +27,7 @@ pub(super) enum Cause<'a> {
 }
 
 /// The requests for a vote or a pre-vote that one node sent together.
-pub(super) struct Round<'a> {
+pub(super) struct VoteRound<'a> {
     pub(super) asker: &'a str,
     pub(super) is_trial: bool,
     pub(super) request: &'a TraceEvent,
@@ -36,7 +36,7 @@ pub(super) struct Round<'a> {
     pub(super) is_repeated: bool,
 }
 
-pub(super) struct Facts<'a> {
+pub(super) struct ElectionFacts<'a> {
     pub(super) term: u64,
     /// The events of this term.
     events: Vec<&'a TraceEvent>,
@@ -45,10 +45,10 @@ pub(super) struct Facts<'a> {
     /// The vote of each candidate for itself.
     pub(super) candidacies: Vec<&'a TraceEvent>,
     /// The rounds, earliest first.
-    pub(super) rounds: Vec<Round<'a>>,
+    pub(super) rounds: Vec<VoteRound<'a>>,
     pub(super) transfer: Option<&'a TraceEvent>,
     pub(super) cause: Cause<'a>,
-    pub(super) shifts: Shifts<'a>,
+    pub(super) shifts: TimeCorrections<'a>,
 }
 
 pub(super) fn ballot(event: Option<&TraceEvent>) -> Option<&Ballot> {
@@ -60,8 +60,8 @@ fn last_round<'a>(
     rpcs: &[Exchange<'a>],
     asker: &'a str,
     kind: RpcKind,
-    shifts: &Shifts<'_>,
-) -> Option<Round<'a>> {
+    shifts: &TimeCorrections<'_>,
+) -> Option<VoteRound<'a>> {
     let own = || {
         rpcs.iter()
             .copied()
@@ -78,7 +78,7 @@ fn last_round<'a>(
     let request = round.iter().copied().min_by_key(time)?.request()?;
     let is_repeated =
         own().any(|rpc| (last_us - MAX_PRE_VOTE_AGE_US..shifts.time(request)).contains(&time(&rpc)));
-    Some(Round {
+    Some(VoteRound {
         asker,
         is_trial,
         request,
@@ -87,7 +87,7 @@ fn last_round<'a>(
     })
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ElectionFacts<'a> {
     /// Returns when the process began that takes part in this election as `node`.
     pub(super) fn started_us(&self, node: &str) -> Option<i64> {
         let event = self.events.iter().find(|event| event.node == node)?;
@@ -141,7 +141,7 @@ impl<'a> Facts<'a> {
                 .filter(|rpc| rpc.kind == RpcKind::Transfer)
                 .find_map(Exchange::request),
             cause: Cause::NoLeader,
-            shifts: Shifts::to(reference, &rpcs),
+            shifts: TimeCorrections::to(reference, &rpcs),
         };
         // A node that missed the election may ask for this term long afterwards.
         let times = || facts.candidacies.iter().map(|event| facts.shifts.time(event));
@@ -193,7 +193,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the rounds that the replay shows: those of the candidates, and one more that was refused. The trials of
     /// other nodes changed nothing.
-    fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<Round<'a>> {
+    fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {
             [RpcKind::PreVote, RpcKind::Vote].map(|kind| last_round(rpcs, asker, kind, &self.shifts))
@@ -201,7 +201,7 @@ impl<'a> Facts<'a> {
         let (mut shown, others): (Vec<_>, Vec<_>) = rounds
             .flatten()
             .partition(|round| !round.is_trial || self.vote_of(round.asker) == Some(round.asker));
-        let is_refused = |round: &Round<'_>| {
+        let is_refused = |round: &VoteRound<'_>| {
             round
                 .rpcs
                 .iter()

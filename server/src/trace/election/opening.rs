@@ -4,11 +4,11 @@ use wiber_api::{election::ElectionRole as Role, words::lasting};
 
 use super::{
     draft::{Change, Draft},
-    facts::{Cause, Facts},
+    facts::{Cause, ElectionFacts},
 };
 
 /// `acted_us` is when the first node acted.
-pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
+pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
     let (node, before) = (
         facts.first_actor().unwrap_or_default(),
         facts.term.saturating_sub(1),
@@ -67,7 +67,7 @@ pub(super) fn steps(facts: &Facts<'_>, acted_us: i64) -> Vec<Draft> {
     }
 }
 
-fn led(facts: &Facts<'_>, old: &str, at_us: i64) -> Draft {
+fn led(facts: &ElectionFacts<'_>, old: &str, at_us: i64) -> Draft {
     let term = facts.term.saturating_sub(1);
     Draft::new(
         at_us,
@@ -81,7 +81,7 @@ fn led(facts: &Facts<'_>, old: &str, at_us: i64) -> Draft {
 }
 
 /// The steps of a cluster that has lost its leader and its majority.
-fn outage(facts: &Facts<'_>, [old, node]: [&str; 2], heard_us: i64, acted_us: i64) -> Vec<Draft> {
+fn outage(facts: &ElectionFacts<'_>, [old, node]: [&str; 2], heard_us: i64, acted_us: i64) -> Vec<Draft> {
     let waits = Draft::new(
         heard_us,
         ["no majority", "no quorum"],

@@ -11,11 +11,11 @@ use wiber_protocol::event::TraceEvent;
 use super::{
     answers::Answer,
     draft::{Change, Draft},
-    facts::{Facts, Round, ballot},
+    facts::{ElectionFacts, VoteRound, ballot},
 };
 use crate::trace::exchange::Exchange;
 
-pub(super) fn steps(facts: &Facts<'_>) -> Vec<Draft> {
+pub(super) fn steps(facts: &ElectionFacts<'_>) -> Vec<Draft> {
     let mut drafts: Vec<Draft> = facts.candidacies.iter().map(|vote| stands(facts, vote)).collect();
     for round in &facts.rounds {
         drafts.push(asks(facts, round));
@@ -33,11 +33,11 @@ pub(super) fn steps(facts: &Facts<'_>) -> Vec<Draft> {
 }
 
 /// Returns when a request was answered, unless the election was over by then.
-fn answered_us(facts: &Facts<'_>, rpc: &Exchange<'_>) -> Option<i64> {
+fn answered_us(facts: &ElectionFacts<'_>, rpc: &Exchange<'_>) -> Option<i64> {
     Some(facts.shifts.time(rpc.response()?)).filter(|at_us| *at_us <= facts.end_us())
 }
 
-fn stands(facts: &Facts<'_>, vote: &TraceEvent) -> Draft {
+fn stands(facts: &ElectionFacts<'_>, vote: &TraceEvent) -> Draft {
     let (node, term) = (&vote.node, facts.term);
     Draft::new(
         facts.shifts.time(vote),
@@ -52,7 +52,7 @@ fn stands(facts: &Facts<'_>, vote: &TraceEvent) -> Draft {
     .counting(node)
 }
 
-fn asks(facts: &Facts<'_>, round: &Round<'_>) -> Draft {
+fn asks(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> Draft {
     let (asker, at_us, voters) = (round.asker, facts.shifts.time(round.request), facts.voters.len());
     let (draft, speech) = if round.is_trial {
         let again = if round.is_repeated { " again" } else { "" };
@@ -97,7 +97,7 @@ fn asks(facts: &Facts<'_>, round: &Round<'_>) -> Draft {
     })
 }
 
-fn answers(facts: &Facts<'_>, round: &Round<'_>, answer: Answer, rpcs: &[Exchange<'_>]) -> Draft {
+fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpcs: &[Exchange<'_>]) -> Draft {
     let (label, speech, result) = match answer {
         Answer::Yes if round.is_trial => ("you would", "You would.", "granted"),
         Answer::Yes => ("yes", "Yes.", "granted"),

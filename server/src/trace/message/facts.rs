@@ -25,7 +25,7 @@ pub(super) struct Replica<'a> {
     pub(super) commit: Option<&'a TraceEvent>,
 }
 
-pub(super) struct Facts<'a> {
+pub(super) struct MessageFacts<'a> {
     /// The leader that created the entry.
     pub(super) leader: Option<&'a str>,
     pub(super) forward: Option<Exchange<'a>>,
@@ -70,7 +70,7 @@ fn delivers(event: &TraceEvent, subject: &Subject) -> bool {
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> MessageFacts<'a> {
     pub(super) fn find(events: &[&'a TraceEvent], roster: &'a Roster, subject: &'a Subject) -> Self {
         let is_about =
             |event: &TraceEvent| has_entry(event, subject.index) || has_record(event, subject.lamport);

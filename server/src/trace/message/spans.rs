@@ -6,15 +6,15 @@ use wiber_api::{
 };
 use wiber_protocol::event::TraceEvent;
 
-use super::{Subject, facts::Facts};
-use crate::trace::exchange::Shifts;
+use super::{Subject, facts::MessageFacts};
+use crate::trace::exchange::TimeCorrections;
 
 type Event<'a> = Option<&'a TraceEvent>;
 
 pub(super) struct Spans<'a> {
     pub(super) subject: &'a Subject,
-    pub(super) facts: &'a Facts<'a>,
-    pub(super) shifts: &'a Shifts<'a>,
+    pub(super) facts: &'a MessageFacts<'a>,
+    pub(super) shifts: &'a TimeCorrections<'a>,
 }
 
 impl Spans<'_> {
@@ -137,7 +137,7 @@ impl Spans<'_> {
 
     /// Returns the commit and the steps that follow from it.
     fn outcome(&self) -> Vec<MessageSpan> {
-        let Facts {
+        let MessageFacts {
             commit,
             acknowledgement,
             forward,

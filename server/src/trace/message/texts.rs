@@ -5,13 +5,13 @@ use wiber_api::{
     words::{count_word, lasting, list},
 };
 
-use super::{Subject, facts::Facts};
-use crate::trace::exchange::Shifts;
+use super::{Subject, facts::MessageFacts};
+use crate::trace::exchange::TimeCorrections;
 
 const WHY_MISSING: &str = "Under load, only some messages are traced in every step. The gateway keeps ten minutes, and \
     a killed node loses its last events.";
 
-pub(super) fn explanation(subject: &Subject, facts: &Facts<'_>, way: &MessageWay) -> String {
+pub(super) fn explanation(subject: &Subject, facts: &MessageFacts<'_>, way: &MessageWay) -> String {
     let (node, leader) = (&subject.node, facts.leader.unwrap_or_default());
     let missing = list(&way.missing.iter().map(|step| step.name()).collect::<Vec<_>>());
     if let Some(commit) = facts.inherited_commit() {
@@ -72,7 +72,7 @@ fn longest_wait(way: &MessageWay) -> Option<String> {
     ))
 }
 
-pub(super) fn notes(facts: &Facts<'_>, shifts: &Shifts<'_>) -> Vec<String> {
+pub(super) fn notes(facts: &MessageFacts<'_>, shifts: &TimeCorrections<'_>) -> Vec<String> {
     let absent = facts
         .replicas
         .iter()

@@ -18,7 +18,7 @@ const MAX_WEIGHT: usize = 1 << 18;
 const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
-pub(super) struct Recent {
+pub(super) struct RecentResults {
     /// For each mailbox, the key in `by_age` of the newest result. One result is enough, because the task that owns a
     /// mailbox waits for only one result at a time.
     newest: BTreeMap<u64, u64>,
@@ -33,7 +33,7 @@ fn weight(grants: &[Grant]) -> usize {
     grants.len() + 8
 }
 
-impl Recent {
+impl RecentResults {
     pub(super) fn add(&mut self, clock_ms: u64, delivery: Delivery) {
         self.added += 1;
         if let Some(age) = self.newest.insert(mailbox_of(delivery.receiver), self.added)
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_result_of_a_task_is_kept_and_the_oldest_tasks_are_forgotten() {
-        let mut recent = Recent::default();
+        let mut recent = RecentResults::default();
         let grant = Grant {
             offset: 1,
             attempt: 1,

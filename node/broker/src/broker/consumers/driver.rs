@@ -19,15 +19,15 @@ use wiber_protocol::{
     record::Record,
     stream_op::{AckPolicy, DeliveryRequest},
 };
-use wiber_state::{Grant, Selector, Wanted};
+use wiber_state::{Grant, Selector, ChoiceLimits};
 
 use super::{
-    Demand, Ending, NatsConsumer, Wants,
+    ReceiverDemand, PullEndReason, NatsConsumer, PullDemand,
     grants::{DeliveryError, Grants},
-    pace::Pace,
+    pace::ReplayPace,
 };
 use crate::{
-    delivery::prospect::Prospect, jetstream::config::ConsumerConfig, read::fetch::FetchError,
+    delivery::prospect::DeliveryForecast, jetstream::config::ConsumerConfig, read::fetch::FetchError,
     timings::LEADER_TIMEOUT,
 };
 
@@ -53,10 +53,10 @@ const LONGEST_WAIT: Duration = Duration::from_secs(5);
 type Records = BTreeMap<u64, Option<Record>>;
 
 /// The plan for a consumer's next round of deliveries, computed from this node's copy of the state.
-struct Round {
+struct DeliveryRound {
     /// The total demand of the pulls that had arrived when the plan was made.
-    wants: Wants,
-    prospect: Prospect,
+    wants: PullDemand,
+    prospect: DeliveryForecast,
     revision: u64,
     /// The messages that this node expects to be granted if it requests the planned messages.
     grants: Vec<Grant>,
@@ -68,7 +68,7 @@ struct Round {
     may_advance: bool,
 }
 
-impl Round {
+impl DeliveryRound {
     fn request(&self, count: usize) -> DeliveryRequest {
         let plan = &self.prospect.plan;
         DeliveryRequest {
@@ -85,7 +85,7 @@ impl Round {
 struct Driver<'a> {
     served: &'a NatsConsumer,
     grants: Grants<'a>,
-    advance: Option<advance::Advance<'a>>,
+    advance: Option<advance::OpenAdvanceRequest<'a>>,
     /// No advance request (`driver/advance.rs`) is made before this time, because the last one was refused.
     refused_until: Instant,
     /// How many pulls had arrived when this node last caught up with the leader. The local state includes everything
@@ -97,11 +97,11 @@ struct Driver<'a> {
     /// Set after reading messages from the log has failed. The next round then reads its messages first, and only
     /// afterwards asks for permission to deliver them.
     reads_first: bool,
-    pace: Pace,
+    pace: ReplayPace,
     /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
     /// offset is valid only for that revision.
     searched: (u64, u64),
-    /// The value of [`Wants::added_patient`] at the last search, if the search found nothing. An unchanged value means
+    /// The value of [`PullDemand::added_patient`] at the last search, if the search found nothing. An unchanged value means
     /// that no further pull has begun to wait.
     idle_for: Option<u64>,
 }
@@ -118,7 +118,7 @@ impl NatsConsumer {
             counted: None,
             has_waited_turn: false,
             reads_first: false,
-            pace: Pace::default(),
+            pace: ReplayPace::default(),
             searched: (0, 0),
             idle_for: None,
         };
@@ -133,7 +133,7 @@ impl NatsConsumer {
                 return;
             }
             if !self.is_local {
-                self.receivers.end(Ending::Failure);
+                self.receivers.end(PullEndReason::Failure);
             }
             if error != last_error {
                 let (stream, name) = self.names();
@@ -188,20 +188,20 @@ impl Driver<'_> {
         let changed = served.replica.watch_topic(&served.key.topic);
         let (config, revision) = served.config_and_revision().ok_or(DeliveryError::Deleted)?;
         let mut wants = match served.receivers.demand(served, &config) {
-            Demand::Messages(wants) => wants,
+            ReceiverDemand::Messages(wants) => wants,
             _ if self.advance.is_some() => return self.withdraw().await,
-            Demand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
-            Demand::Unbound(subscribed) => {
+            ReceiverDemand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
+            ReceiverDemand::Unbound(subscribed) => {
                 self.wait(subscribed).await?;
                 // Pause if the push consumer still has no subscriber. Without the pause, this task would run for every
                 // new subscription to any subject, and there may be thousands per second.
                 let config = served.config().ok_or(DeliveryError::Deleted)?;
-                let is_unbound = matches!(served.receivers.demand(served, &config), Demand::Unbound(_));
+                let is_unbound = matches!(served.receivers.demand(served, &config), ReceiverDemand::Unbound(_));
                 let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();
                 let pause = RETRY_PAUSE * u32::try_from(1 + pushing / CHECKS_PER_PAUSE).unwrap_or(1);
                 return self.wait(sleep(pause * u32::from(is_unbound))).await;
             }
-            Demand::None => return self.wait(std::future::pending()).await,
+            ReceiverDemand::None => return self.wait(std::future::pending()).await,
         };
         wants.messages = wants.messages.min(ROUND_MESSAGES);
         let round = self
@@ -252,15 +252,15 @@ impl Driver<'_> {
 
     /// Plans the next round. `config` is the consumer's configuration at `revision`. Returns `None` if the consumer is
     /// deleted.
-    fn plan(&mut self, wants: Wants, config: &ConsumerConfig, revision: u64) -> Option<Round> {
+    fn plan(&mut self, wants: PullDemand, config: &ConsumerConfig, revision: u64) -> Option<DeliveryRound> {
         let (served, key) = (self.served, &self.served.key);
         let (pause, node) = (config.pause_left(served.now_us()), served.broker.stamper.node());
         let mut own = served.own.lock();
         let mut searched = own.searched;
         let round = served.look(&own, |consumer, state| {
-            let mut prospect = Prospect {
+            let mut prospect = DeliveryForecast {
                 due_in: pause,
-                ..Prospect::default()
+                ..DeliveryForecast::default()
             };
             // Plan again if the consumer has changed since `config` was read, because it may have been paused.
             prospect.plan.is_unfinished = consumer.revision != revision;
@@ -277,12 +277,12 @@ impl Driver<'_> {
                 {
                     known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next_offset()));
                 }
-                prospect = Prospect::of(
+                prospect = DeliveryForecast::of(
                     &served.replica,
                     state,
                     key,
                     consumer,
-                    Wanted::records(wants.messages, known),
+                    ChoiceLimits::records(wants.messages, known),
                 );
                 let plan = &prospect.plan;
                 self.searched = (revision, plan.skip_to);
@@ -307,7 +307,7 @@ impl Driver<'_> {
                 consumer.nats.turns.ahead_of(node),
                 consumer.nats.turns.count_with(node),
             );
-            Round {
+            DeliveryRound {
                 wants,
                 revision: consumer.revision,
                 grants: grants.collect(),
@@ -321,7 +321,7 @@ impl Driver<'_> {
         round
     }
 
-    async fn carry_out(&mut self, mut round: Round) -> Result<(), DeliveryError> {
+    async fn carry_out(&mut self, mut round: DeliveryRound) -> Result<(), DeliveryError> {
         let (served, wants, (ahead, nodes)) = (self.served, round.wants, round.turns);
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());

@@ -54,7 +54,7 @@ pub(super) enum DeliveryError {
 
 /// A request that may be committed, and whose result has not reached this node yet.
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenRequest {
     receiver: u64,
     added: u64,
 }
@@ -71,7 +71,7 @@ pub(in crate::broker) struct Granted {
 pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
-    open: Option<Open>,
+    open: Option<OpenRequest>,
     /// The leader that holds the open request until new messages arrive. `None` if the open request is an ordinary one,
     /// which the leader commits at once.
     advanced_to: Option<Leader>,
@@ -142,7 +142,7 @@ impl<'a> Grants<'a> {
         added: u64,
     ) -> Result<Option<Granted>, DeliveryError> {
         let (served, receiver) = (self.served, self.mailbox.next_receiver());
-        self.open = Some(Open { receiver, added });
+        self.open = Some(OpenRequest { receiver, added });
         let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
         let committed = tokio::select! {
             biased;
@@ -176,7 +176,7 @@ impl<'a> Grants<'a> {
         for &(offset, attempts) in &delivery.exhausted {
             self.served.advise_exhausted(offset, attempts);
         }
-        if let Some(Open { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
+        if let Some(OpenRequest { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
             self.advanced_to = None;
             return Some(Granted { delivery, added });
         }
@@ -201,7 +201,7 @@ impl<'a> Grants<'a> {
 
     /// Waits for the result of the open request. Fails if the request is still open after a while.
     async fn await_result(&mut self) -> Result<Option<Granted>, DeliveryError> {
-        let Some(Open { receiver, .. }) = self.open else {
+        let Some(OpenRequest { receiver, .. }) = self.open else {
             return Ok(None);
         };
         let (replica, patience) = (&self.served.replica, self.patience());

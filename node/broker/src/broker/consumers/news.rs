@@ -4,7 +4,7 @@
 //! sends the entry's news, so subscribers get news in log order and at most once.
 
 use wiber_protocol::record::Record;
-use wiber_state::{Advisory, News};
+use wiber_state::{Advisory, StreamEvent};
 
 use super::{Broker, NatsPort};
 use crate::{
@@ -24,8 +24,8 @@ impl Broker {
             let is_own = entry.index > replayed && replica.leader() == Leader::Own { term: entry.term };
             for news in all.iter().filter(|_| is_own) {
                 match news {
-                    News::Advisory(advisory) => self.advise(port, advisory),
-                    News::Stored {
+                    StreamEvent::Advisory(advisory) => self.advise(port, advisory),
+                    StreamEvent::Stored {
                         record,
                         offset,
                         previous,

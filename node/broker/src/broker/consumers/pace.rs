@@ -10,9 +10,9 @@ const MAX_DELAY: Duration = Duration::from_millis(50);
 
 /// `(publish time of the last released message in microseconds, instant at which it was due)`.
 #[derive(Default)]
-pub(super) struct Pace(Option<(i64, Instant)>);
+pub(super) struct ReplayPace(Option<(i64, Instant)>);
 
-impl Pace {
+impl ReplayPace {
     /// Returns how many of the next messages are due, given their publish times `times_us`. If none is due, the error
     /// is the time to wait. Messages published after `until_us` are always due.
     pub(super) fn take(
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn old_messages_keep_their_distances_and_new_ones_do_not_wait() {
-        let (mut pace, start, seconds) = (Pace::default(), Instant::now(), Duration::from_secs);
+        let (mut pace, start, seconds) = (ReplayPace::default(), Instant::now(), Duration::from_secs);
         let mut take = |times: &[i64], at| {
             pace.take(
                 times.iter().map(|s| s * 1_000_000),

@@ -46,15 +46,15 @@ pub trait Receivers: Any + Send + Sync {
     /// Runs the timers of the pulls, and never returns. The consumer's delivery task polls this future.
     fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()>;
 
-    fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_>;
+    fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> ReceiverDemand<'_>;
 
     /// Returns how many of `offers` the first `added` pulls would accept. If the first offer is too large for every one
     /// of these pulls, this method ends the pulls.
-    fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
+    fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
     /// Sends `offers` in order to the first `added` pulls, until those pulls are full. Returns how many offers were
     /// sent.
-    fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
+    fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize;
 
     /// Answers "no messages" to the no-wait pulls among the first `added` pulls.
     ///
@@ -73,12 +73,12 @@ pub trait Receivers: Any + Send + Sync {
     /// not.
     fn forget_abandoned(&self) -> bool;
 
-    fn end(&self, reason: Ending);
+    fn end(&self, reason: PullEndReason);
 }
 
 /// Why pulls end.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum PullEndReason {
     /// This node cannot deliver now. No-wait pulls end, and the other pulls keep waiting.
     Failure,
     Deletion,
@@ -86,18 +86,18 @@ pub enum Ending {
 }
 
 /// Whether the receivers of a consumer can take messages now, and how many.
-pub enum Demand<'a> {
+pub enum ReceiverDemand<'a> {
     None,
     /// Pulls are waiting, but their clients must first read the output that was already sent.
     Congested,
     /// A push consumer has no subscriber. The future completes at the next subscription to any subject.
     Unbound(Notified<'a>),
-    Messages(Wants),
+    Messages(PullDemand),
 }
 
 /// The combined demand of the waiting pulls.
 #[derive(Clone, Copy)]
-pub struct Wants {
+pub struct PullDemand {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
@@ -120,7 +120,7 @@ pub struct FirstPull {
 
 /// A message for the receivers.
 #[derive(Clone, Copy)]
-pub struct Offer<'a> {
+pub struct OfferedMessage<'a> {
     pub record: &'a Record,
     pub grant: Grant,
     /// The id that the consumer's receipts carry, see [`wiber_state::Consumer::receipt_id`].

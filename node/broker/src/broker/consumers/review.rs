@@ -20,9 +20,9 @@ const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// A guard that clears the broker's port and consumers on drop. They hold references to the [`Broker`], and that cycle
 /// would keep it alive.
-struct Attached(Arc<Broker>);
+struct PortGuard(Arc<Broker>);
 
-impl Drop for Attached {
+impl Drop for PortGuard {
     fn drop(&mut self) {
         self.0.consumers.port.lock().take();
         self.0.consumers.served.lock().clear();
@@ -34,7 +34,7 @@ impl Broker {
     /// and republished messages.
     pub(crate) fn attach_nats(self: &Arc<Self>, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
         *self.consumers.port.lock() = Some((port.clone(), stop.clone()));
-        let attached = Attached(self.clone());
+        let attached = PortGuard(self.clone());
         spawn_until(stop, async move {
             let broker = &attached.0;
             let replica = broker.loaded().await;

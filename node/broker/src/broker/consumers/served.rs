@@ -16,7 +16,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::{Broker, Ending, NatsPort, Receivers};
+use super::{Broker, PullEndReason, NatsPort, Receivers};
 use crate::{jetstream::config::ConsumerConfig, replica::Replica};
 
 /// A NATS consumer on this node. A port gets it from [`crate::Session::consumer`].
@@ -30,7 +30,7 @@ pub struct NatsConsumer {
     pub(super) id: u64,
     pub(super) is_local: bool,
     /// Lock order: take this lock before those of the replicated state and of the receivers.
-    pub(super) own: Mutex<Own>,
+    pub(super) own: Mutex<LocalState>,
     /// Whether the last attempt to deliver has failed.
     pub(super) is_failing: AtomicBool,
     /// The consumer's revision when `review_consumers` last ran.
@@ -42,7 +42,7 @@ pub struct NatsConsumer {
 }
 
 /// The part of a consumer's state that is not replicated, and exists only on this node.
-pub(super) struct Own {
+pub(super) struct LocalState {
     /// The state of a local consumer.
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
@@ -52,7 +52,7 @@ pub(super) struct Own {
     pub searched: (u64, u64),
 }
 
-impl Own {
+impl LocalState {
     pub(super) fn searched(&self, consumer: &Consumer) -> u64 {
         if self.searched.0 == consumer.nats.resets {
             self.searched.1
@@ -79,7 +79,7 @@ impl NatsConsumer {
             key,
             id,
             is_local: local.is_some(),
-            own: Mutex::new(Own {
+            own: Mutex::new(LocalState {
                 local,
                 config: (Arc::default(), 0),
                 searched: (0, 0),
@@ -165,7 +165,7 @@ impl NatsConsumer {
             all.remove(&self.key);
         }
         drop(all);
-        self.receivers.end(Ending::Deletion);
+        self.receivers.end(PullEndReason::Deletion);
     }
 
     pub(crate) fn change_local(&self, change: impl FnOnce(&mut Consumer)) {
@@ -194,7 +194,7 @@ impl NatsConsumer {
         self.look(&self.own.lock(), |consumer, _| look(consumer))
     }
 
-    pub(super) fn look<T>(&self, own: &Own, look: impl FnOnce(&Consumer, &State) -> T) -> Option<T> {
+    pub(super) fn look<T>(&self, own: &LocalState, look: impl FnOnce(&Consumer, &State) -> T) -> Option<T> {
         let state = self.replica.state.read();
         let stream = state
             .streams

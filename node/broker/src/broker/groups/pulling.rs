@@ -10,7 +10,7 @@ use wiber_state::Key;
 use super::{GroupRefusal, Requests, effect, only_outcome};
 use crate::{
     broker::{Pending, Route, Write},
-    delivery::{Pulled, prospect::Prospect},
+    delivery::{Pulled, prospect::DeliveryForecast},
     replica::Replica,
 };
 
@@ -104,7 +104,7 @@ impl Requests<'_> {
         replica: &Arc<Replica>,
         key: &Key,
         max: u64,
-    ) -> Result<Result<Pulled, Prospect>, GroupRefusal> {
+    ) -> Result<Result<Pulled, DeliveryForecast>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
             if let Some(prospect) = replica.pull_obstacle(key, self.knows_steps())? {
@@ -115,9 +115,9 @@ impl Requests<'_> {
             }
             sleep(EMPTY_PAUSE).await;
         }
-        Ok(Err(Prospect {
+        Ok(Err(DeliveryForecast {
             due_in: Some(Duration::ZERO),
-            ..Prospect::default()
+            ..DeliveryForecast::default()
         }))
     }
 }

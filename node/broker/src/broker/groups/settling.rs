@@ -12,7 +12,7 @@ use wiber_state::{Key, Kind};
 
 use super::{GroupRefusal, Requests, exists};
 use crate::{
-    delivery::redrive::{Found, STEP_LETTERS},
+    delivery::redrive::{FoundDeadLetter, STEP_LETTERS},
     replica::Replica,
 };
 
@@ -21,7 +21,7 @@ use crate::{
 const REQUEST_TIME: Duration = Duration::from_millis(500);
 
 /// The state of one request to redrive or drop dead letters.
-struct Settling<'a> {
+struct DeadLetterRequest<'a> {
     requests: Requests<'a>,
     replica: &'a Replica,
     key: Key,
@@ -58,7 +58,7 @@ impl Requests<'_> {
                 .get(&key.dead_topic())
                 .map_or(0, |dead| dead.created_index)
         };
-        let mut request = Settling {
+        let mut request = DeadLetterRequest {
             requests: *self,
             replica,
             key,
@@ -98,7 +98,7 @@ impl Requests<'_> {
     }
 }
 
-impl Settling<'_> {
+impl DeadLetterRequest<'_> {
     /// Redrives or drops the dead letters at `offsets`. Validates all offsets before changing anything.
     async fn named(&mut self, mut offsets: Vec<u64>, mut within: Range<u64>) -> Result<(), GroupRefusal> {
         offsets.sort_unstable();
@@ -114,7 +114,7 @@ impl Settling<'_> {
         for (at, offset) in offsets.into_iter().enumerate() {
             match found.get(at).filter(|found| found.letter.dead_offset == offset) {
                 None => return Err(GroupRefusal::NoDeadLetter(offset)),
-                Some(Found {
+                Some(FoundDeadLetter {
                     is_outdated: true, ..
                 }) if self.redrives => return Err(GroupRefusal::OutdatedLetter(offset)),
                 Some(_) => {}

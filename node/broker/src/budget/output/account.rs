@@ -33,14 +33,14 @@ const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
     budget: Arc<OutputBudget>,
-    held: Mutex<Held>,
+    held: Mutex<AccountUsage>,
     /// Lets only one subscription at a time wait for the client to take its output. The others queue here.
     turn: Semaphore,
     released: Notify,
     disconnected: CancellationToken,
 }
 
-struct Held {
+struct AccountUsage {
     bytes: usize,
     /// The number of pages that are being read.
     reads: usize,
@@ -54,12 +54,12 @@ struct Held {
 }
 
 /// Memory that counts towards an [`Account`] until this value is dropped.
-pub struct Charge {
+pub struct MemoryCharge {
     account: Arc<Account>,
     bytes: usize,
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         let (account, mut held) = (&self.account, self.account.held.lock());
         if !held.is_closed {
@@ -71,12 +71,12 @@ impl Drop for Charge {
 }
 
 /// Memory that is reserved for reading a page until this value is dropped.
-pub struct Room {
+pub struct PageReservation {
     account: Arc<Account>,
     bytes: usize,
 }
 
-impl Drop for Room {
+impl Drop for PageReservation {
     fn drop(&mut self) {
         self.account.held.lock().reads -= 1;
         self.account.budget.end_reservation(self.bytes);
@@ -93,7 +93,7 @@ impl Account {
     pub fn open(budget: &Arc<OutputBudget>) -> Arc<Self> {
         let account = Arc::new(Self {
             budget: budget.clone(),
-            held: Mutex::new(Held {
+            held: Mutex::new(AccountUsage {
                 bytes: 0,
                 reads: 0,
                 is_writing: false,
@@ -111,7 +111,7 @@ impl Account {
 
     /// Waits until a subscription may read its next page. That requires a client that keeps up with its output, and
     /// free space in the node's output budget.
-    pub async fn room_for_page(self: &Arc<Self>) -> Room {
+    pub async fn room_for_page(self: &Arc<Self>) -> PageReservation {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
             return self.room_for_answer(0).await;
         }
@@ -128,7 +128,7 @@ impl Account {
 
     /// Waits until the budget has room for reading one page of an answer, plus `kept_bytes`. Does not wait for the
     /// connection's other output to drain, because that output is written only after the answer.
-    pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Room {
+    pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> PageReservation {
         let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;
         if !self.budget.try_reserve(bytes, is_small) {
@@ -136,11 +136,11 @@ impl Account {
         }
         self.held.lock().reads += 1;
         let account = self.clone();
-        Room { account, bytes }
+        PageReservation { account, bytes }
     }
 
     /// Charges `bytes` of already allocated output to this account, even if that exceeds the budget's limit.
-    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> MemoryCharge {
         let mut held = self.held.lock();
         if !held.is_closed {
             if held.bytes == 0 {
@@ -150,7 +150,7 @@ impl Account {
             self.budget.add(bytes);
         }
         let account = self.clone();
-        Charge { account, bytes }
+        MemoryCharge { account, bytes }
     }
 
     /// Notes that the node begins to write the next part of its output. The client has taken all earlier parts.

@@ -3,7 +3,7 @@ use futures_util::FutureExt;
 use super::{account::READ_BYTES, *};
 
 /// Opens accounts that each hold a page, until the next large page has to wait.
-async fn stall(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, Charge)> {
+async fn stall(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, MemoryCharge)> {
     let mut stalled = Vec::new();
     for _ in 0..LARGE_PAGES_BYTES / READ_BYTES {
         let account = Account::open(budget);
@@ -15,7 +15,7 @@ async fn stall(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, Charge)> {
     stalled
 }
 
-fn disconnected(accounts: &[(Arc<Account>, Charge)]) -> Vec<usize> {
+fn disconnected(accounts: &[(Arc<Account>, MemoryCharge)]) -> Vec<usize> {
     let is_disconnected = |at: &usize| accounts[*at].0.disconnected().now_or_never().is_some();
     (0..accounts.len()).filter(is_disconnected).collect()
 }

@@ -15,7 +15,7 @@ use crate::{
     history::{
         Agreement, Comparison, Conclusion, Histories, can_compare,
         compare::{NO_HASH, between, from_message, is_same},
-        standing::{Standing, standing},
+        standing::{MajorityVerdict, standing},
     },
     replica::Replica,
     rpc::link::Link,
@@ -262,7 +262,7 @@ async fn judge(replica: &Replica) {
     let mut known = None;
     loop {
         let mut now = judged(replica);
-        if matches!(now, Standing::Undecided(_)) {
+        if matches!(now, MajorityVerdict::Undecided(_)) {
             // Compare with all members again, because their results may predate the conflict.
             let members = replica.other_members();
             let looks = members
@@ -273,7 +273,7 @@ async fn judge(replica: &Replica) {
             now = judged(replica);
         }
         let pause = match now {
-            Standing::Undecided(_) => UNDECIDED_PAUSE,
+            MajorityVerdict::Undecided(_) => UNDECIDED_PAUSE,
             _ => Duration::MAX,
         };
         if known.as_ref() != Some(&now) {
@@ -286,10 +286,10 @@ async fn judge(replica: &Replica) {
 }
 
 /// Puts this node in or out of service according to `standing`, and logs why.
-async fn conclude(replica: &Replica, standing: &Standing) {
+async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {
-        let is_out = matches!(standing, Standing::Outvoted(_) | Standing::Undecided(_));
+        let is_out = matches!(standing, MajorityVerdict::Outvoted(_) | MajorityVerdict::Undecided(_));
         let out_of_service = text.clone().filter(|_| is_out);
         *histories.conclusion.write() = text.map(|text| Conclusion {
             standing: standing.clone(),
@@ -300,19 +300,19 @@ async fn conclude(replica: &Replica, standing: &Standing) {
             .send_modify(|out| out.two_histories = out_of_service);
     };
     match standing {
-        Standing::Undisputed => {
+        MajorityVerdict::Undisputed => {
             if histories.conclusion.read().is_none() {
                 return;
             }
             set(None);
             tracing::info!(target: "raft", "the committed logs of the members no longer differ");
         }
-        Standing::Supported(conflict) => {
+        MajorityVerdict::Supported(conflict) => {
             let text = report::of_majority(histories, conflict);
             tracing::warn!(target: "raft", "{text}");
             set(Some(text));
         }
-        Standing::Outvoted(conflict) | Standing::Undecided(conflict) => {
+        MajorityVerdict::Outvoted(conflict) | MajorityVerdict::Undecided(conflict) => {
             let describe = |messages: &str| report::of_lone_node(histories, standing, conflict, messages);
             // Stop serving before the messages are counted, because that can take long.
             set(Some(describe(
@@ -327,7 +327,7 @@ async fn conclude(replica: &Replica, standing: &Standing) {
     histories.reported.lock().take();
 }
 
-fn judged(replica: &Replica) -> Standing {
+fn judged(replica: &Replica) -> MajorityVerdict {
     let sets = replica.raft.state(|state| state.membership().voter_sets);
     standing(replica.own, &sets, &replica.histories.compared.borrow())
 }

@@ -6,7 +6,7 @@ use wiber_protocol::ids::RaftId;
 use crate::{
     history::{
         Histories,
-        standing::{Conflict, Standing},
+        standing::{Conflict, MajorityVerdict},
     },
     replica::Replica,
 };
@@ -40,12 +40,12 @@ pub(super) fn of_majority(histories: &Histories, conflict: &Conflict) -> String 
 /// messages that only this node has.
 pub(super) fn of_lone_node(
     histories: &Histories,
-    standing: &Standing,
+    standing: &MajorityVerdict,
     conflict: &Conflict,
     messages: &str,
 ) -> String {
     let why = match standing {
-        Standing::Outvoted(_) => "this node can be in no majority",
+        MajorityVerdict::Outvoted(_) => "this node can be in no majority",
         _ => {
             "no majority shows which ones are right. The other members may decide this once they are connected"
         }

@@ -15,7 +15,7 @@ const SLOWEST_BYTES_PER_S: u64 = 4 << 20;
 
 /// What a node sees of its disk at one moment.
 #[derive(Default)]
-pub(super) struct Look {
+pub(super) struct DiskSample {
     /// Changes with each flush of the log.
     pub last_flush: u64,
     pub has_unflushed: bool,
@@ -26,7 +26,7 @@ pub(super) struct Look {
     pub calls: Vec<Call>,
 }
 
-pub(super) struct Judge {
+pub(super) struct HangDetector {
     /// The disk counts as hung when the log has waited this long for a flush ([`crate::timings::Timings::disk_hang`]).
     limit: Duration,
     last_flush: u64,
@@ -45,7 +45,7 @@ pub(super) struct Judge {
     pub hangs: bool,
 }
 
-impl Judge {
+impl HangDetector {
     pub(super) fn new(limit: Duration, now: Duration) -> Self {
         Self {
             limit,
@@ -62,7 +62,7 @@ impl Judge {
 
     /// Updates `hangs` and `stalled`. If it returns true, the caller must run a probe and then call
     /// [`Self::probe_ended`].
-    pub(super) fn look(&mut self, look: &Look, now: Duration) -> bool {
+    pub(super) fn look(&mut self, look: &DiskSample, now: Duration) -> bool {
         if std::mem::replace(&mut self.last_flush, look.last_flush) != look.last_flush {
             self.flushed_at = now;
         }
@@ -105,8 +105,8 @@ mod tests {
 
     /// Watches an idle log for a minute. `ends` says when a probe ends that begins in a given second. Returns the seconds in
     /// which the verdict changes.
-    fn changes(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> Look) -> Vec<u64> {
-        let mut judge = Judge::new(Duration::from_secs(6), Duration::ZERO);
+    fn changes(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> DiskSample) -> Vec<u64> {
+        let mut judge = HangDetector::new(Duration::from_secs(6), Duration::ZERO);
         let (mut end, mut changes) = (None, Vec::new());
         for second in 1..60 {
             let (now, hung) = (Duration::from_secs(second), judge.hangs);
@@ -123,21 +123,21 @@ mod tests {
 
     #[test]
     fn an_idle_disk_hangs_until_a_flush_is_quick_again() {
-        assert_eq!(changes(|began| began.max(20), |_| Look::default()), [8, 21]);
+        assert_eq!(changes(|began| began.max(20), |_| DiskSample::default()), [8, 21]);
     }
 
     #[test]
     fn a_slow_disk_does_not_come_and_go() {
-        assert_eq!(changes(|began| began + 5, |_| Look::default()), [0; 0]);
-        assert_eq!(changes(|began| began + 8, |_| Look::default()), [8]);
+        assert_eq!(changes(|began| began + 5, |_| DiskSample::default()), [0; 0]);
+        assert_eq!(changes(|began| began + 8, |_| DiskSample::default()), [8]);
     }
 
     #[test]
     fn a_writer_that_waits_for_space_does_not_hang() {
-        let full = |_| Look {
+        let full = |_| DiskSample {
             is_full: true,
             has_unflushed: true,
-            ..Look::default()
+            ..DiskSample::default()
         };
         assert_eq!(changes(|_| 99, full), [0; 0]);
     }
@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn a_call_that_does_not_return_is_a_hang_although_flushes_work() {
         let until_30 = |bytes| {
-            move |second| Look {
+            move |second| DiskSample {
                 calls: Vec::from_iter((second < 30).then_some(Call { number: 7, bytes })),
-                ..Look::default()
+                ..DiskSample::default()
             }
         };
         assert_eq!(changes(|began| began, until_30(0)), [13, 30]);

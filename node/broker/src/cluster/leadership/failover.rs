@@ -38,7 +38,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_ELECTIONS: u64 = 3;
 
 /// The last leader that this node followed, and the term of that leader.
-struct Followed {
+struct LastLeader {
     id: RaftId,
     member: Member,
     term: u64,
@@ -47,13 +47,13 @@ struct Followed {
 /// Watches the leader and campaigns when the leader is lost. Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<Counters>) {
     let mut leadership = replica.raft.watch_leadership();
-    let mut last: Option<Followed> = None;
+    let mut last: Option<LastLeader> = None;
     let mut reported = None;
     let mut pause = FIRST_PAUSE;
     loop {
         match replica.followed() {
             Leader::Own { .. } => last = None,
-            Leader::Other { id, member, term } => last = Some(Followed { id, member, term }),
+            Leader::Other { id, member, term } => last = Some(LastLeader { id, member, term }),
             // Keep watching the last known leader until there is a new one.
             Leader::Unknown => {}
         }
@@ -116,7 +116,7 @@ fn cause(replica: &Replica, leader: RaftId, loss: LeaderLoss) -> ElectionCause {
 ///
 /// If an election fails because another voter has a higher term, starts the next election in a higher term, up to
 /// [`MAX_ELECTIONS`] in total.
-async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) -> bool {
+async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) -> bool {
     if replica.disk_hangs() || !replica.histories.may_lead() {
         return false;
     }

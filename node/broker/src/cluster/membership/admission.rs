@@ -4,7 +4,7 @@ use wiber_protocol::{ids::RaftId, members::Change, membership::Member, rpc::Join
 
 /// A member of the cluster, as the leader sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Known<'a> {
+pub(super) struct KnownMember<'a> {
     pub id: RaftId,
     pub member: &'a Member,
     pub is_voter: bool,
@@ -15,7 +15,7 @@ pub(super) struct Known<'a> {
 
 /// A change of the members that an operator has requested, and the address that the new member must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Requested {
+pub(super) struct RequestedChange {
     pub change: Change,
     pub host: Option<String>,
     pub port: Option<u16>,
@@ -39,8 +39,8 @@ pub(super) enum Admission {
 /// for ever.
 pub(super) fn decide(
     join: &JoinRequest,
-    members: &[Known<'_>],
-    requested: Option<&Requested>,
+    members: &[KnownMember<'_>],
+    requested: Option<&RequestedChange>,
     is_awaited: bool,
 ) -> Admission {
     let name = &join.member.name;
@@ -59,7 +59,7 @@ pub(super) fn decide(
     if same_name.peek().is_some() {
         // Refuse the join if a *rival* has another address than the joining node. A rival is a running member with the
         // same name. Exception: a learner is no rival if the joining node's Raft id is already in the membership.
-        let is_rival = |known: &Known<'_>| known.is_live && (known.is_voter || same_id.is_none());
+        let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);
         return elsewhere.map_or(Admission::Admit, |known| {
@@ -85,7 +85,7 @@ pub(super) fn decide(
 }
 
 /// Returns the address that the operator has requested, if `member` has a different address.
-fn wrong_address(requested: &Requested, member: &Member) -> Option<String> {
+fn wrong_address(requested: &RequestedChange, member: &Member) -> Option<String> {
     let host = requested.host.as_ref().unwrap_or(&member.host);
     let port = requested.port.unwrap_or(member.port);
     (*host != member.host || port != member.port).then(|| format!("{host}:{port}"))
@@ -105,7 +105,7 @@ mod tests {
 
     /// Decides about a node with the Raft id 9 and this name in a cluster of the leader n1, n2 (which does not answer),
     /// and the learner n3. Their Raft ids are 1 to 3.
-    fn decide_for(name: &str, host: &str, requested: Option<&Requested>, is_awaited: bool) -> Admission {
+    fn decide_for(name: &str, host: &str, requested: Option<&RequestedChange>, is_awaited: bool) -> Admission {
         decide_for_id(9, name, host, requested, is_awaited)
     }
 
@@ -113,18 +113,18 @@ mod tests {
         id: u64,
         name: &str,
         host: &str,
-        requested: Option<&Requested>,
+        requested: Option<&RequestedChange>,
         is_awaited: bool,
     ) -> Admission {
         let members: Vec<Member> = ["n1", "n2", "n3"].map(|name| member(name, name)).into();
-        let known = |(id, member)| Known {
+        let known = |(id, member)| KnownMember {
             id: RaftId(id),
             member,
             is_voter: id != 3,
             is_live: id != 2,
             is_leader: id == 1,
         };
-        let known: Vec<Known<'_>> = (1..).zip(&members).map(known).collect();
+        let known: Vec<KnownMember<'_>> = (1..).zip(&members).map(known).collect();
         let join = JoinRequest {
             raft_id: RaftId(id),
             member: member(name, host),
@@ -132,8 +132,8 @@ mod tests {
         decide(&join, &known, requested, is_awaited)
     }
 
-    fn requested(change: Change, host: Option<&str>) -> Requested {
-        Requested {
+    fn requested(change: Change, host: Option<&str>) -> RequestedChange {
+        RequestedChange {
             change,
             host: host.map(str::to_owned),
             port: None,
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn a_learner_is_refused_when_the_voter_of_its_name_returns() {
         let (old, new) = (member("n2", "old"), member("n2", "new"));
-        let known = |id, member, is_live| Known {
+        let known = |id, member, is_live| KnownMember {
             id: RaftId(id),
             member,
             is_voter: id == 1,

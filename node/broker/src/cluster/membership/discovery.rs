@@ -70,7 +70,7 @@ pub(crate) enum JoinAnswer {
 
 /// What a blank node does after a round of probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum DiscoveryAction {
     /// Probe again, because the nodes `missing` have not answered.
     Wait { missing: Vec<String> },
     /// Probe again: this node cannot form or join a cluster until an operator solves the problem in `reason`.
@@ -89,7 +89,7 @@ pub(crate) enum Step {
     Join { through: Member },
 }
 
-impl Step {
+impl DiscoveryAction {
     /// Refuses every step that would put a new, empty cluster in the place of the cluster `expected`. A node may still
     /// join another cluster, because a restored cluster has a new id.
     fn without_founding(self, expected: ClusterId) -> Self {
@@ -109,7 +109,7 @@ impl Step {
 
 impl Discovery {
     /// Probes the configured nodes until this node has formed or joined a cluster and has stored that cluster in its
-    /// data folder. Calls `changed` whenever the next [`Step`] differs from the previous one.
+    /// data folder. Calls `changed` whenever the next [`DiscoveryAction`] differs from the previous one.
     pub(crate) async fn run(&self, changed: impl Fn()) -> Result<(), IdentityError> {
         let mut reported = None;
         let mut pause = Duration::ZERO;
@@ -125,11 +125,11 @@ impl Discovery {
             };
             let (mut step, answers) = tokio::select! {
                 biased;
-                formed = self.identity.announced() => (Step::Adopt(formed), Vec::new()),
+                formed = self.identity.announced() => (DiscoveryAction::Adopt(formed), Vec::new()),
                 decided = round => decided,
             };
-            if self.join_only && matches!(step, Step::Bootstrap { .. } | Step::WaitForFounder { .. }) {
-                step = Step::Conflict {
+            if self.join_only && matches!(step, DiscoveryAction::Bootstrap { .. } | DiscoveryAction::WaitForFounder { .. }) {
+                step = DiscoveryAction::Conflict {
                     reason:
                         "this node was started with --rebuild, but no other node has data to copy; start it \
                              without --rebuild to form a new cluster"
@@ -145,7 +145,7 @@ impl Discovery {
                 reported = Some(step.clone());
             }
             match step {
-                Step::Bootstrap { founding, awaited } => {
+                DiscoveryAction::Bootstrap { founding, awaited } => {
                     let formed = FormedCluster {
                         cluster_id: cluster_id_of(&founding),
                         founding,
@@ -154,15 +154,15 @@ impl Discovery {
                     self.announce(&formed).await;
                     return self.adopt(formed).await;
                 }
-                Step::Adopt(formed) => return self.adopt(formed).await,
-                Step::Join { .. } => {
+                DiscoveryAction::Adopt(formed) => return self.adopt(formed).await,
+                DiscoveryAction::Join { .. } => {
                     if let JoinAnswer::Accepted(formed) = self.ask_each(answers, |_| true).await {
                         tracing::info!(target: "node", "joining cluster {}", formed.cluster_id);
                         return self.adopt(formed).await;
                     }
                     tokio::time::sleep(JOIN_PAUSE).await;
                 }
-                Step::Wait { .. } | Step::WaitForFounder { .. } | Step::Conflict { .. } => {}
+                DiscoveryAction::Wait { .. } | DiscoveryAction::WaitForFounder { .. } | DiscoveryAction::Conflict { .. } => {}
             }
             pause = ROUND_PAUSE;
         }
@@ -288,15 +288,15 @@ impl Discovery {
     }
 
     /// Logs the next step of the discovery and shows it in `/status`.
-    fn report(&self, step: &Step) {
+    fn report(&self, step: &DiscoveryAction) {
         match step {
-            Step::Conflict { reason } => *self.refused.lock() = Some(reason.clone()),
+            DiscoveryAction::Conflict { reason } => *self.refused.lock() = Some(reason.clone()),
             // Leave `self.refused` unchanged. It is updated when the join request is answered.
-            Step::Join { .. } => {}
+            DiscoveryAction::Join { .. } => {}
             _ => *self.refused.lock() = None,
         }
         let formation = match step {
-            Step::Wait { missing } => {
+            DiscoveryAction::Wait { missing } => {
                 let names = missing.join(", ");
                 tracing::info!(
                     target: "node",
@@ -307,23 +307,23 @@ impl Discovery {
                     missing: missing.clone(),
                 }
             }
-            Step::WaitForFounder { name } => {
+            DiscoveryAction::WaitForFounder { name } => {
                 tracing::info!(target: "node", "no cluster yet: all nodes answered, waiting for {name} to create it");
                 Formation::Waiting { missing: Vec::new() }
             }
-            Step::Conflict { reason } => {
+            DiscoveryAction::Conflict { reason } => {
                 tracing::error!(target: "node", "cannot form or join a cluster: {reason}");
                 Formation::Waiting { missing: Vec::new() }
             }
-            Step::Bootstrap { founding, .. } => {
+            DiscoveryAction::Bootstrap { founding, .. } => {
                 tracing::info!(target: "node", "creating a cluster with {} members", founding.members.len());
                 Formation::Formed
             }
-            Step::Adopt(formed) => {
+            DiscoveryAction::Adopt(formed) => {
                 tracing::info!(target: "node", "adopting cluster {} as a founding member", formed.cluster_id);
                 Formation::Formed
             }
-            Step::Join { through } => {
+            DiscoveryAction::Join { through } => {
                 tracing::info!(target: "node", "{} is in a cluster; asking to join as a new member", through.name);
                 Formation::Joining
             }
@@ -340,7 +340,7 @@ pub(crate) fn decide(
     configured: &[Member],
     without: &[String],
     answers: &[(Member, Option<ProbeReply>)],
-) -> Step {
+) -> DiscoveryAction {
     let replies = || {
         answers
             .iter()
@@ -352,7 +352,7 @@ pub(crate) fn decide(
                 "the node at {}:{} is {}, but cluster.yaml says {}; check the host and port of both nodes",
                 member.host, member.port, reply.name, member.name
             );
-            return Step::Conflict { reason };
+            return DiscoveryAction::Conflict { reason };
         }
     }
     let formed: Vec<(&Member, &FormedCluster)> = replies()
@@ -367,12 +367,12 @@ pub(crate) fn decide(
                 "{} is in cluster {}, {} in cluster {}; remove or set aside the data folders of the wrong cluster",
                 first.name, cluster.cluster_id, other.name, found.cluster_id
             );
-            return Step::Conflict { reason };
+            return DiscoveryAction::Conflict { reason };
         }
         return if cluster.founding.members.contains_key(&own_id) {
-            Step::Adopt((*cluster).clone())
+            DiscoveryAction::Adopt((*cluster).clone())
         } else {
-            Step::Join {
+            DiscoveryAction::Join {
                 through: (*first).clone(),
             }
         };
@@ -388,7 +388,7 @@ pub(crate) fn decide(
         .map(|(member, _)| member.name.clone())
         .collect();
     if !missing.is_empty() {
-        return Step::Wait { missing };
+        return DiscoveryAction::Wait { missing };
     }
     let same = |reply: &ProbeReply| sorted(&reply.configured) == sorted(configured);
     if let Some((member, _)) = replies().find(|(_, reply)| !same(reply)) {
@@ -396,7 +396,7 @@ pub(crate) fn decide(
             "{} was started with another list of nodes than this one; use the same cluster.yaml on every node",
             member.name
         );
-        return Step::Conflict { reason };
+        return DiscoveryAction::Conflict { reason };
     }
     let mut members = std::collections::BTreeMap::from([(own_id, own.clone())]);
     for (member, reply) in replies().filter(|(member, _)| !awaited.contains(member)) {
@@ -408,12 +408,12 @@ pub(crate) fn decide(
         .min()
         .unwrap_or(&own.name);
     if *founder != own.name {
-        return Step::WaitForFounder {
+        return DiscoveryAction::WaitForFounder {
             name: founder.clone(),
         };
     }
     let voters = members.keys().copied().collect();
-    Step::Bootstrap {
+    DiscoveryAction::Bootstrap {
         founding: Membership {
             voter_sets: vec![voters],
             members,

@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    admission::{self, Admission, Known},
+    admission::{self, Admission, KnownMember},
     operator::CurrentRequest,
 };
 use crate::{
@@ -37,14 +37,14 @@ pub(crate) struct Joining {
     pub identity: SharedIdentity,
     pub replica: ReplicaCell,
     pub names: Arc<Names>,
-    pub busy: Busy,
+    pub busy: CurrentJoin,
     /// The change that an operator has requested.
     pub requested: CurrentRequest,
 }
 
 /// The join in progress, if any. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Busy(Arc<Mutex<Option<JoinInProgress>>>);
+pub(crate) struct CurrentJoin(Arc<Mutex<Option<JoinInProgress>>>);
 
 struct JoinInProgress {
     id: RaftId,
@@ -54,7 +54,7 @@ struct JoinInProgress {
 }
 
 /// Marks a join as in progress. Dropping it allows the next join.
-struct Slot(Busy);
+struct Slot(CurrentJoin);
 
 impl Drop for Slot {
     fn drop(&mut self) {
@@ -62,7 +62,7 @@ impl Drop for Slot {
     }
 }
 
-impl Busy {
+impl CurrentJoin {
     /// Marks a join of the node `id` as in progress. Returns `None` while any join is in progress, including an earlier
     /// join of the same node.
     fn begin(&self, id: RaftId, name: &str) -> Option<Slot> {
@@ -166,9 +166,9 @@ impl Joining {
     /// also be committed. Otherwise it could refuse a rightful member based on an outdated or tentative membership.
     fn decide(&self, join: &JoinRequest, state: RaftState<'_>, timings: &Timings) -> Option<Admission> {
         let voters: BTreeSet<RaftId> = state.voters().collect();
-        let members: Vec<Known<'_>> = state
+        let members: Vec<KnownMember<'_>> = state
             .members()
-            .map(|(id, member)| Known {
+            .map(|(id, member)| KnownMember {
                 id,
                 member,
                 is_voter: voters.contains(&id),

@@ -20,9 +20,9 @@ use wiber_protocol::{
 };
 
 use super::{
-    admission::Requested,
+    admission::RequestedChange,
     joining::{has_caught_up, is_live},
-    plan::{self, Refusal, Situation, Step},
+    plan::{self, Refusal, LeaderView, MembershipAction},
 };
 use crate::{
     cluster::leadership::hand_over,
@@ -71,7 +71,7 @@ pub(crate) struct CurrentRequest(Arc<Mutex<Weak<OpenChange>>>);
 
 /// A membership change for which at least one request is waiting. All requests for the same change share this value.
 struct OpenChange {
-    requested: Requested,
+    requested: RequestedChange,
     since: Instant,
     /// Whether this removal cancels an earlier change that was waiting for the same node to join. If so, the removal is
     /// valid even if the node is not a member.
@@ -81,7 +81,7 @@ struct OpenChange {
 }
 
 impl CurrentRequest {
-    pub(super) fn get(&self) -> Option<Requested> {
+    pub(super) fn get(&self) -> Option<RequestedChange> {
         let current = self.0.lock().upgrade();
         current.map(|open| open.requested.clone())
     }
@@ -95,7 +95,7 @@ impl CurrentRequest {
     /// The callback `has_joined` tells whether the named node is a member or is copying the log.
     fn open(
         &self,
-        requested: Requested,
+        requested: RequestedChange,
         has_joined: impl Fn(&str) -> bool,
     ) -> Result<Arc<OpenChange>, ChangeError> {
         let mut current = self.0.lock();
@@ -215,7 +215,7 @@ impl Operator {
             let is_named = |(_, member): (_, &Member)| member.name == name;
             replica.raft.state(|state| state.members().any(is_named))
         };
-        let requested = Requested {
+        let requested = RequestedChange {
             change: change.clone(),
             host: request.host.clone(),
             port: request.port,
@@ -287,8 +287,8 @@ impl Operator {
             .known
             .extend(replica.links.addresses.configured().cloned());
         match plan::next_step(change, *is_begun, &situation) {
-            Ok(Step::Done) => Ok(Progress::Done),
-            Ok(Step::AwaitJoin) => {
+            Ok(MembershipAction::Done) => Ok(Progress::Done),
+            Ok(MembershipAction::AwaitJoin) => {
                 *is_begun = true;
                 let reason = format!(
                     "{} has not joined within {} minutes; start it, and request the change again",
@@ -297,14 +297,14 @@ impl Operator {
                 );
                 Ok(Progress::Blocked(reason, JOIN_TIMEOUT))
             }
-            Ok(Step::HandOver) => {
+            Ok(MembershipAction::HandOver) => {
                 *is_begun = true;
                 // Ignore a timeout of the handover. This node then remains the leader and repeats the step.
                 drop(timeout(timings.handover, hand_over(replica, &self.names)).await);
                 let reason = "no other voter took over leadership from this node, which is to be removed";
                 Ok(Progress::Blocked(reason.to_owned(), OBSTACLE_TIMEOUT))
             }
-            Ok(step @ (Step::SetVoters(_) | Step::RemoveLearners(_))) => {
+            Ok(step @ (MembershipAction::SetVoters(_) | MembershipAction::RemoveLearners(_))) => {
                 tracing::info!(target: "raft", "{change}, as requested");
                 *is_begun = true;
                 Ok(match commit(replica, known, step).await {
@@ -333,13 +333,13 @@ enum Progress {
     Blocked(String, Duration),
 }
 
-fn situation(state: RaftState<'_>, last: u64, timings: &Timings) -> Situation {
+fn situation(state: RaftState<'_>, last: u64, timings: &Timings) -> LeaderView {
     let with_vote: BTreeSet<RaftId> = state.voters().collect();
     let members = state.members().map(|(id, member)| (id, member.name.clone()));
     let (voters, learners) = members.partition(|(id, _)| with_vote.contains(id));
     let ids = || state.members().map(|(id, _)| id);
     let lags = |id: &RaftId| state.leader() != Some(*id) && !has_caught_up(state, *id, last);
-    Situation {
+    LeaderView {
         own: state.leader().unwrap_or_default(),
         voters,
         learners,
@@ -350,13 +350,13 @@ fn situation(state: RaftState<'_>, last: u64, timings: &Timings) -> Situation {
 }
 
 /// Runs a membership change of the engine. The change continues if the caller stops waiting.
-async fn commit(replica: &Replica, known: MembershipId, step: Step) -> Result<(), String> {
+async fn commit(replica: &Replica, known: MembershipId, step: MembershipAction) -> Result<(), String> {
     let raft = replica.raft.clone();
     let changing = runtime::spawn(async move {
         match step {
-            Step::SetVoters(voters) => raft.set_voters(&voters, &known).await,
-            Step::RemoveLearners(learners) => raft.remove_learners(&learners, &known).await,
-            Step::Done | Step::AwaitJoin | Step::HandOver => Ok(()),
+            MembershipAction::SetVoters(voters) => raft.set_voters(&voters, &known).await,
+            MembershipAction::RemoveLearners(learners) => raft.remove_learners(&learners, &known).await,
+            MembershipAction::Done | MembershipAction::AwaitJoin | MembershipAction::HandOver => Ok(()),
         }
     });
     match timeout(OBSTACLE_TIMEOUT, changing).await {
@@ -372,19 +372,19 @@ async fn commit(replica: &Replica, known: MembershipId, step: Step) -> Result<()
 mod tests {
     use super::*;
 
-    fn requested(change: Change) -> Requested {
-        Requested {
+    fn requested(change: Change) -> RequestedChange {
+        RequestedChange {
             change,
             host: None,
             port: None,
         }
     }
 
-    fn add(id: &str) -> Requested {
+    fn add(id: &str) -> RequestedChange {
         requested(Change::Add { id: id.to_owned() })
     }
 
-    fn remove(id: &str) -> Requested {
+    fn remove(id: &str) -> RequestedChange {
         requested(Change::Remove { id: id.to_owned() })
     }
 

@@ -9,7 +9,7 @@ use wiber_protocol::{ids::RaftId, members::Change};
 
 /// What the leader knows when it decides.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Situation {
+pub(crate) struct LeaderView {
     /// The leader's own Raft id.
     pub own: RaftId,
     pub voters: BTreeMap<RaftId, String>,
@@ -23,7 +23,7 @@ pub(crate) struct Situation {
     pub known: BTreeSet<String>,
 }
 
-impl Situation {
+impl LeaderView {
     /// Returns whether a majority of the voters answers the leader.
     pub(crate) fn has_majority(&self) -> bool {
         let live = self.voters.keys().filter(|id| self.live.contains(id)).count();
@@ -56,7 +56,7 @@ impl Situation {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MembershipAction {
     /// The membership is as requested.
     Done,
     /// Wait until the new member has joined. It asks to join by itself.
@@ -87,18 +87,18 @@ pub(crate) enum Refusal {
 
 /// Returns the next step of `change`. `is_begun` says whether the leader has already accepted the change, so that an
 /// earlier step may have been done. Then it is no error if the member to remove is gone, or if the new member has joined.
-pub(crate) fn next_step(change: &Change, is_begun: bool, now: &Situation) -> Result<Step, Refusal> {
+pub(crate) fn next_step(change: &Change, is_begun: bool, now: &LeaderView) -> Result<MembershipAction, Refusal> {
     let is_voter = |name: &str| now.voters.values().any(|voter| voter == name);
     match change {
-        Change::Add { id } if is_voter(id) => Ok(Step::Done),
-        Change::Add { id } => now.check_name(id).map(|()| Step::AwaitJoin),
+        Change::Add { id } if is_voter(id) => Ok(MembershipAction::Done),
+        Change::Add { id } => now.check_name(id).map(|()| MembershipAction::AwaitJoin),
         Change::Remove { id } => remove(id, is_begun, now),
         // The new member has joined, which normally removes the old member too. But if the old member was the leader,
         // it must still be removed here.
         Change::Replace { id, with } if is_voter(with) && is_begun => remove(id, true, now),
         Change::Replace { id, with } if is_voter(with) => match remove(id, false, now) {
             // The request was repeated after the change was complete.
-            Err(Refusal::NoSuchMember(_)) if now.known.contains(id) => Ok(Step::Done),
+            Err(Refusal::NoSuchMember(_)) if now.known.contains(id) => Ok(MembershipAction::Done),
             Err(Refusal::NoSuchMember(reason)) => Err(Refusal::NoSuchMember(reason)),
             _ => Err(Refusal::AlreadyMember(format!(
                 "{with} already is a member, so it cannot take the place of {id}; to remove {id}, run `wiber members \
@@ -109,18 +109,18 @@ pub(crate) fn next_step(change: &Change, is_begun: bool, now: &Situation) -> Res
             Err(Refusal::NoSuchMember(reason)) => Err(Refusal::NoSuchMember(reason)),
             step => {
                 now.check_name(with)?;
-                let hands_over = step == Ok(Step::HandOver);
+                let hands_over = step == Ok(MembershipAction::HandOver);
                 Ok(if hands_over {
-                    Step::HandOver
+                    MembershipAction::HandOver
                 } else {
-                    Step::AwaitJoin
+                    MembershipAction::AwaitJoin
                 })
             }
         },
     }
 }
 
-fn remove(name: &str, is_begun: bool, now: &Situation) -> Result<Step, Refusal> {
+fn remove(name: &str, is_begun: bool, now: &LeaderView) -> Result<MembershipAction, Refusal> {
     let named = |members: &BTreeMap<RaftId, String>| -> BTreeSet<RaftId> {
         let named = members.iter().filter(|(_, member)| *member == name);
         named.map(|(id, _)| *id).collect()
@@ -128,8 +128,8 @@ fn remove(name: &str, is_begun: bool, now: &Situation) -> Result<Step, Refusal> 
     let (voters, learners) = (named(&now.voters), named(&now.learners));
     if voters.is_empty() {
         return match learners.is_empty() {
-            false => Ok(Step::RemoveLearners(learners)),
-            true if is_begun => Ok(Step::Done),
+            false => Ok(MembershipAction::RemoveLearners(learners)),
+            true if is_begun => Ok(MembershipAction::Done),
             true => {
                 let members = names(now.members());
                 let reason = format!("{name} is not a member; the members are {members}");
@@ -145,14 +145,14 @@ fn remove(name: &str, is_begun: bool, now: &Situation) -> Result<Step, Refusal> 
         .collect();
     check_majority(name, &rest, now)?;
     if voters.contains(&now.own) {
-        return Ok(Step::HandOver);
+        return Ok(MembershipAction::HandOver);
     }
-    Ok(Step::SetVoters(rest))
+    Ok(MembershipAction::SetVoters(rest))
 }
 
 /// Checks that the cluster can still commit after `name` is removed. A majority of the remaining voters, `rest`, must
 /// answer and have caught up with the log.
-fn check_majority(name: &str, rest: &BTreeSet<RaftId>, now: &Situation) -> Result<(), Refusal> {
+fn check_majority(name: &str, rest: &BTreeSet<RaftId>, now: &LeaderView) -> Result<(), Refusal> {
     if rest.is_empty() {
         return Err(Refusal::Unsafe(format!(
             "{name} is the only voter, and a cluster needs one; to replace it, add the new member first"
@@ -197,10 +197,10 @@ mod tests {
     use super::*;
 
     /// Creates a situation in which n1 leads. Voters with a `!` after their name do not answer.
-    fn voters(of: &[&str]) -> Situation {
-        let mut now = Situation {
+    fn voters(of: &[&str]) -> LeaderView {
+        let mut now = LeaderView {
             own: RaftId(1),
-            ..Situation::default()
+            ..LeaderView::default()
         };
         for name in of {
             let (name, is_live) = name.strip_suffix('!').map_or((*name, true), |name| (name, false));
@@ -229,20 +229,20 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(change: &Change, now: &Situation, expected: &Step) {
+    fn check(change: &Change, now: &LeaderView, expected: &MembershipAction) {
         assert_eq!(next_step(change, false, now).as_ref(), Ok(expected));
     }
 
     #[track_caller]
-    fn refusal(change: &Change, now: &Situation) -> String {
+    fn refusal(change: &Change, now: &LeaderView) -> String {
         next_step(change, false, now).unwrap_err().to_string()
     }
 
     #[test]
     fn a_member_is_added_by_its_own_request_to_join() {
         let add = Change::Add { id: "n4".to_owned() };
-        check(&add, &voters(&["n1", "n2", "n3"]), &Step::AwaitJoin);
-        check(&add, &voters(&["n1", "n2", "n3", "n4!"]), &Step::Done);
+        check(&add, &voters(&["n1", "n2", "n3"]), &MembershipAction::AwaitJoin);
+        check(&add, &voters(&["n1", "n2", "n3", "n4!"]), &MembershipAction::Done);
     }
 
     #[test]
@@ -252,12 +252,12 @@ mod tests {
         let similar = "N1 is unknown; did you mean n1, which already is a member?";
         assert_eq!(refusal(&add("N1"), &now), similar);
         assert_eq!(refusal(&replace("n3", "N1"), &now), similar);
-        check(&add("N4"), &now, &Step::AwaitJoin);
+        check(&add("N4"), &now, &MembershipAction::AwaitJoin);
         now.known = ["n4".to_owned()].into();
         assert_eq!(refusal(&add("N4"), &now), "N4 is unknown; did you mean n4?");
         // Both nodes exist.
         now.known = ["n4", "N4"].map(str::to_owned).into();
-        check(&add("N4"), &now, &Step::AwaitJoin);
+        check(&add("N4"), &now, &MembershipAction::AwaitJoin);
     }
 
     #[test]
@@ -265,22 +265,22 @@ mod tests {
         check(
             &remove("n3"),
             &voters(&["n1", "n2", "n3"]),
-            &Step::SetVoters(ids(&[1, 2])),
+            &MembershipAction::SetVoters(ids(&[1, 2])),
         );
         check(
             &remove("n3"),
             &voters(&["n1", "n2", "n3!"]),
-            &Step::SetVoters(ids(&[1, 2])),
+            &MembershipAction::SetVoters(ids(&[1, 2])),
         );
     }
 
     #[test]
     fn the_leader_hands_leadership_over_before_it_is_removed() {
-        check(&remove("n1"), &voters(&["n1", "n2", "n3"]), &Step::HandOver);
+        check(&remove("n1"), &voters(&["n1", "n2", "n3"]), &MembershipAction::HandOver);
         check(
             &replace("n1", "n4"),
             &voters(&["n1", "n2", "n3"]),
-            &Step::HandOver,
+            &MembershipAction::HandOver,
         );
         assert!(refusal(&remove("n1"), &voters(&["n1", "n2", "n3!"])).contains("remove it first"));
     }
@@ -295,7 +295,7 @@ mod tests {
         check(
             &remove("n2"),
             &voters(&["n1", "n2", "n3", "n4!"]),
-            &Step::SetVoters(ids(&[1, 3, 4])),
+            &MembershipAction::SetVoters(ids(&[1, 3, 4])),
         );
         let only = refusal(&remove("n1"), &voters(&["n1"]));
         assert!(only.starts_with("n1 is the only voter"), "{only}");
@@ -310,10 +310,10 @@ mod tests {
         let reason = refusal(&remove("n2"), &now);
         let expected = "without n2, 1 of 2 voters would have the whole log, and 2 are needed; n3 lacks the newest entries";
         assert!(reason.starts_with(expected), "{reason}");
-        check(&remove("n3"), &now, &Step::SetVoters(ids(&[1, 2])));
+        check(&remove("n3"), &now, &MembershipAction::SetVoters(ids(&[1, 2])));
         let mut now = voters(&["n1", "n2", "n3", "n4"]);
         now.lagging = ids(&[3]);
-        check(&remove("n2"), &now, &Step::SetVoters(ids(&[1, 3, 4])));
+        check(&remove("n2"), &now, &MembershipAction::SetVoters(ids(&[1, 3, 4])));
     }
 
     #[test]
@@ -321,7 +321,7 @@ mod tests {
         let now = voters(&["n1", "n2"]);
         let reason = refusal(&remove("n9"), &now);
         assert_eq!(reason, "n9 is not a member; the members are n1, n2");
-        assert_eq!(next_step(&remove("n9"), true, &now), Ok(Step::Done));
+        assert_eq!(next_step(&remove("n9"), true, &now), Ok(MembershipAction::Done));
         assert_eq!(refusal(&replace("n9", "n4"), &now), reason);
     }
 
@@ -329,24 +329,24 @@ mod tests {
     fn a_member_without_a_vote_is_removed_at_once() {
         let mut now = voters(&["n1", "n2!"]);
         now.learners.insert(RaftId(4), "n4".to_owned());
-        check(&remove("n4"), &now, &Step::RemoveLearners(ids(&[4])));
+        check(&remove("n4"), &now, &MembershipAction::RemoveLearners(ids(&[4])));
     }
 
     #[test]
     fn a_replaced_member_goes_when_the_new_one_votes() {
         let dead = voters(&["n1", "n2", "n3!"]);
-        check(&replace("n3", "n4"), &dead, &Step::AwaitJoin);
+        check(&replace("n3", "n4"), &dead, &MembershipAction::AwaitJoin);
         // The new member has joined, but the old one is still there, for example because the leader failed in between.
         let both = voters(&["n1", "n2", "n3!", "n4"]);
-        let next = |change: &Change, now: &Situation| next_step(change, true, now);
-        let set = Step::SetVoters(ids(&[1, 2, 4]));
+        let next = |change: &Change, now: &LeaderView| next_step(change, true, now);
+        let set = MembershipAction::SetVoters(ids(&[1, 2, 4]));
         assert_eq!(next(&replace("n3", "n4"), &both), Ok(set));
         let replaced = voters(&["n1", "n2", "n4"]);
-        assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(Step::Done));
+        assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(MembershipAction::Done));
         // The only voter cannot hand over. The new member first joins beside it.
-        check(&replace("n1", "n4"), &voters(&["n1"]), &Step::AwaitJoin);
+        check(&replace("n1", "n4"), &voters(&["n1"]), &MembershipAction::AwaitJoin);
         let both = voters(&["n1", "n4"]);
-        assert_eq!(next(&replace("n1", "n4"), &both), Ok(Step::HandOver));
+        assert_eq!(next(&replace("n1", "n4"), &both), Ok(MembershipAction::HandOver));
     }
 
     /// Regression: a mistyped name removed a voter without a replacement.
@@ -361,6 +361,6 @@ mod tests {
         );
         assert!(refusal(&replace("n9", "n2"), &now).starts_with("n9 is not a member"));
         // n8 was a member, so this is a repeated request.
-        check(&replace("n8", "n2"), &now, &Step::Done);
+        check(&replace("n8", "n2"), &now, &MembershipAction::Done);
     }
 }

@@ -33,7 +33,7 @@ use crate::{
     raft::{DecodedAppend, PeerCheck as _},
     read::ReadIndexError,
     replica::{Replica, ReplicaCell, leader::Leader},
-    rpc::{link::Local, links::Links},
+    rpc::{link::LocalNode, links::Links},
     write::{PublishResult, Submission},
 };
 
@@ -45,7 +45,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The parts of the node that are needed to answer requests of other nodes.
 pub(crate) struct Handlers {
-    pub local: Arc<Local>,
+    pub local: Arc<LocalNode>,
     pub links: Arc<Links>,
     pub configured: Vec<Member>,
     pub replica: ReplicaCell,

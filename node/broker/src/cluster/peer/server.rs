@@ -25,7 +25,7 @@ use crate::{
     rpc::{
         frames,
         inbound::{Inbound, InboundConnection},
-        link::{ARRIVING, DISK_HANGS, Local},
+        link::{ARRIVING, DISK_HANGS, LocalNode},
         names::Names,
     },
 };
@@ -39,7 +39,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// What the server needs from the node.
 pub(crate) struct Server {
-    pub local: Arc<Local>,
+    pub local: Arc<LocalNode>,
     pub names: Arc<Names>,
     pub inbound: Inbound,
     pub replica: ReplicaCell,

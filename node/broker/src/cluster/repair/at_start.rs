@@ -26,7 +26,7 @@ const QUIET_ROUNDS: u32 = 5;
 const WORKING_ROUNDS: u32 = 100;
 
 /// The inputs for repairing the log while the node starts.
-pub(crate) struct AtStart<'a> {
+pub(crate) struct StartupRepair<'a> {
     pub log: ClosedLog,
     pub options: &'a LogOptions,
     pub links: &'a Links,
@@ -36,13 +36,13 @@ pub(crate) struct AtStart<'a> {
     pub repairs: &'a Repairs,
 }
 
-impl AtStart<'_> {
+impl StartupRepair<'_> {
     /// Repairs `damage`, the first damaged range of the log. `text` describes the damage. Keeps waiting as long as a
     /// node that might have the entries has not answered.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
         self.links.addresses.try_noted();
-        let mut others = Others::default();
+        let mut others = PeerLogGrowth::default();
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {
                 Some(header) => Ok((header, "the rest of the log".to_owned())),
@@ -96,14 +96,14 @@ impl AtStart<'_> {
 
 /// Tracks whether the other nodes' logs grow between rounds, which shows that they have a leader.
 #[derive(Default)]
-struct Others {
+struct PeerLogGrowth {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
     /// The number of further rounds in which the other nodes count as working.
     rounds_left: u32,
 }
 
-impl Others {
+impl PeerLogGrowth {
     fn observe(&mut self, answers: &Answers) {
         let longest = answers.longest.clone().zip(answers.last);
         self.rounds_left = match (&self.longest, &longest) {
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_others_count_as_working_while_the_log_of_one_of_them_grows() {
-        let mut others = Others::default();
+        let mut others = PeerLogGrowth::default();
         let mut observe = |longest: Option<(&str, u64)>| {
             others.observe(&Answers {
                 longest: longest.map(|(name, _)| name.to_owned()),

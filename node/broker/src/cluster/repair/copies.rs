@@ -51,7 +51,7 @@ impl Answers {
 }
 
 /// The result of asking one node for a copy.
-enum Offer {
+enum CopyAnswer {
     Patch(Box<Patch>),
     Lacks(EntriesReply),
     Older,
@@ -72,31 +72,31 @@ pub(super) async fn find(
     let (mut offers, mut answers) = (asked.collect::<FuturesUnordered<_>>(), Answers::default());
     while let Some((name, offer)) = offers.next().await {
         match offer {
-            Offer::Patch(patch) => return Ok((*patch, name)),
-            Offer::Lacks(reply) => {
+            CopyAnswer::Patch(patch) => return Ok((*patch, name)),
+            CopyAnswer::Lacks(reply) => {
                 answers.has_leader |= reply.leads;
                 if reply.last > answers.last {
                     (answers.last, answers.longest) = (reply.last, Some(name));
                 }
             }
-            Offer::Older => answers.has_older = true,
-            Offer::Silent => answers.silent.push(name),
+            CopyAnswer::Older => answers.has_older = true,
+            CopyAnswer::Silent => answers.silent.push(name),
         }
     }
     answers.silent.sort();
     Err(answers)
 }
 
-async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
+async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
     let Some(connected) = link.connected() else {
-        return Offer::Silent;
+        return CopyAnswer::Silent;
     };
     let Some(hello) = connected
         .hello
         .as_ref()
         .filter(|hello| hello.frames >= REPAIR_FRAMES)
     else {
-        return Offer::Older;
+        return CopyAnswer::Older;
     };
     let Range { start, end } = gap.map_or(0..0, Gap::entries);
     let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -105,13 +105,13 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
         let request = Request::Entries { from, to: end };
         let Ok(Response::Entries(mut reply)) = link.transfer(request, hello.raft_id, timings.append).await
         else {
-            return Offer::Silent;
+            return CopyAnswer::Silent;
         };
         for sent in std::mem::take(&mut reply.entries) {
             bytes += sent.len() as u64;
             // Frames have no checksum, so the entry may have been damaged on its way.
             let Ok(entry) = Entry::decode(sent.clone()) else {
-                return Offer::Silent;
+                return CopyAnswer::Silent;
             };
             let LogId { term, index } = entry.log_id;
             entries.push(StoredEntry {
@@ -123,23 +123,23 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
         let next = start + entries.len() as u64;
         if next == from || next >= end || bytes > LogOptions::MAX_SEGMENT_BYTES {
             let Some(mut gap) = gap.cloned() else {
-                return Offer::Lacks(reply);
+                return CopyAnswer::Lacks(reply);
             };
             if let Some(index) = gap.needs_hash_at() {
                 let request = Request::History(HistoryRequest { at: vec![index] });
                 let asked = link.call(request, Some(hello.raft_id), timings.append);
                 let Ok(Response::History(history)) = asked.await else {
-                    return Offer::Silent;
+                    return CopyAnswer::Silent;
                 };
                 let Some(Some(mark)) = history.marks.first() else {
-                    return Offer::Lacks(reply);
+                    return CopyAnswer::Lacks(reply);
                 };
                 gap = gap.after_hash(mark.hash);
             }
             return match runtime::blocking(move || gap.patch(&entries)).await {
-                Ok(Some(patch)) => Offer::Patch(Box::new(patch)),
-                Ok(None) => Offer::Lacks(reply),
-                Err(_) => Offer::Silent,
+                Ok(Some(patch)) => CopyAnswer::Patch(Box::new(patch)),
+                Ok(None) => CopyAnswer::Lacks(reply),
+                Err(_) => CopyAnswer::Silent,
             };
         }
     }

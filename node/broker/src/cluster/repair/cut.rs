@@ -15,7 +15,7 @@ use wiber_protocol::{
 use wiber_state::{Checkpoint, Snapshot};
 use wiber_storage::{Log, Recovered};
 
-use super::{Repairs, at_start::AtStart, copies::ClosedLog};
+use super::{Repairs, at_start::StartupRepair, copies::ClosedLog};
 use crate::{
     cluster::refusal::Refusal, index, platform::runtime, raft::adopt_snapshot, replica::Replica,
     rpc::links::Links, timings::Timings,
@@ -90,7 +90,7 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
     Ok(false)
 }
 
-impl AtStart<'_> {
+impl StartupRepair<'_> {
     /// Repairs the snapshot before the index is open. `text` describes the damage. Waits until another node has a copy.
     pub(crate) async fn repair_cut(
         &self,

@@ -11,7 +11,7 @@ use wiber_state::mutant::{self, Mutant};
 use wiber_storage::FileDamage;
 
 use super::{Repairs, cut};
-use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::link::Local};
+use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::link::LocalNode};
 
 /// The small files are checked this often even if a pass of the scrubber takes hours.
 const SMALL_FILES_PERIOD: Duration = Duration::from_mins(1);
@@ -35,7 +35,7 @@ pub(super) enum Part {
 /// The parts of the node that are needed to check and repair its files.
 pub(crate) struct Files {
     pub replica: Arc<Replica>,
-    pub local: Arc<Local>,
+    pub local: Arc<LocalNode>,
     pub kept: Arc<KeptFiles>,
     pub repairs: Arc<Repairs>,
     /// Reports a fatal error: a repair has failed because the disk cannot be written.

@@ -2,7 +2,7 @@
 
 use wiber_protocol::job::{JobFilter, JobMatch, JobStatus};
 
-use crate::{delivery::records::Loaded, read::fetch::Needle};
+use crate::{delivery::records::LoadedJob, read::fetch::Needle};
 
 /// A match is shown with about this many bytes on each side.
 const CONTEXT_BYTES: usize = 40;
@@ -20,7 +20,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    pub(super) fn matches(&mut self, job: &Loaded) -> bool {
+    pub(super) fn matches(&mut self, job: &LoadedJob) -> bool {
         self.matches_fields(job)
             && self
                 .needle
@@ -29,7 +29,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Checks all conditions of the filter except its search text.
-    pub(super) fn matches_fields(&self, job: &Loaded) -> bool {
+    pub(super) fn matches_fields(&self, job: &LoadedJob) -> bool {
         let (record, filter) = (&job.view.record, self.filter);
         let last_ms = record
             .ended_ms
@@ -48,7 +48,7 @@ impl<'a> Matcher<'a> {
 
     /// Returns the first match of the search text, skipping matches inside a longer number, such as "12" in "3124". If
     /// all matches are inside numbers, returns the first match.
-    pub(super) fn best_match(&mut self, job: &Loaded) -> Option<JobMatch> {
+    pub(super) fn best_match(&mut self, job: &LoadedJob) -> Option<JobMatch> {
         let (needle, mut first) = (self.needle.as_mut()?, None);
         for (field, text) in job.texts() {
             let splits_number = |at: usize| {

@@ -6,12 +6,12 @@ use wiber_protocol::job::{JobFilter, JobPage, JobRecord, JobRef, JobScan, ScanPl
 
 use super::{Matcher, REQUEST_TIME, text_of};
 use crate::{
-    delivery::records::{Detail, Loaded},
+    delivery::records::{DetailLevel, LoadedJob},
     read::fetch::FetchError,
     replica::Replica,
 };
 
-fn arrival_ms(job: &Loaded) -> Option<i64> {
+fn arrival_ms(job: &LoadedJob) -> Option<i64> {
     Some(
         job.view
             .record
@@ -62,7 +62,7 @@ impl Replica {
                         looked: scan.looked,
                         matched: matcher.best_match(&job),
                     });
-                    page.jobs.push(job.into_record(Detail::Listed));
+                    page.jobs.push(job.into_record(DetailLevel::Listed));
                 }
                 scan.looked += 1;
                 before = behind;
@@ -90,11 +90,11 @@ impl Replica {
             )
         };
         let job = self
-            .load_jobs(queue, Vec::from_iter(view), Detail::Listed)
+            .load_jobs(queue, Vec::from_iter(view), DetailLevel::Listed)
             .await?
             .pop();
         // The id of a duplicate leads to a job whose texts do not contain that id.
         let job = job.filter(|job| matcher.matches_fields(job));
-        Ok(job.map(|job| Box::new((arrival_ms(&job).unwrap_or(0), job.into_record(Detail::Listed)))))
+        Ok(job.map(|job| Box::new((arrival_ms(&job).unwrap_or(0), job.into_record(DetailLevel::Listed)))))
     }
 }

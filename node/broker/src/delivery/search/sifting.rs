@@ -2,11 +2,11 @@
 //! second pass loads only the suspects.
 
 use wiber_protocol::job::JobFilter;
-use wiber_state::{Glance, SearchPosition, SearchStep};
+use wiber_state::{SearchCandidate, SearchPosition, SearchStep};
 
 use super::STEP_BYTES;
 use crate::{
-    delivery::records::{Detail, Loaded},
+    delivery::records::{DetailLevel, LoadedJob},
     platform::pauses::share_thread,
     read::fetch::{FetchError, Needle},
     replica::Replica,
@@ -16,7 +16,7 @@ use crate::{
 const STEP_SUSPECTS: usize = 256;
 
 /// `(arrival time in milliseconds, loaded job)` for a visited job. The job is `None` if it cannot match.
-pub(super) type Sifted = (Option<i64>, Option<Box<Loaded>>);
+pub(super) type VisitedJob = (Option<i64>, Option<Box<LoadedJob>>);
 
 /// Truncates a step after the first job for which `is_last` returns true. The next step resumes there.
 fn shorten<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
@@ -32,7 +32,7 @@ impl Replica {
         queue: &str,
         filter: &JobFilter,
         range: (SearchPosition, usize),
-    ) -> Result<SearchStep<Sifted>, FetchError> {
+    ) -> Result<SearchStep<VisitedJob>, FetchError> {
         let mut step = self.find_suspects(queue, filter, range).await?;
         let (mut views, mut bytes) = (Vec::new(), 0);
         {
@@ -50,7 +50,7 @@ impl Replica {
             });
         }
         let mut loaded = self
-            .load_jobs(queue, views, Detail::Listed)
+            .load_jobs(queue, views, DetailLevel::Listed)
             .await?
             .into_iter()
             .map(Box::new);
@@ -68,7 +68,7 @@ impl Replica {
         queue: &str,
         filter: &JobFilter,
         range: (SearchPosition, usize),
-    ) -> Result<SearchStep<Glance>, FetchError> {
+    ) -> Result<SearchStep<SearchCandidate>, FetchError> {
         share_thread().await;
         let (mut needle, mut bytes) = (Needle::new(filter.find.as_deref().unwrap_or_default()), 0);
         let mut step = (self.complete_state().await?).glance_at_jobs(queue, filter, range, |text| {
@@ -82,7 +82,7 @@ impl Replica {
         for &(topic, offset) in step.0.iter().flat_map(|(job, _)| &job.records) {
             offsets[topic].push(offset);
         }
-        for (topic, offsets) in Glance::topics(queue).iter().zip(&mut offsets) {
+        for (topic, offsets) in SearchCandidate::topics(queue).iter().zip(&mut offsets) {
             offsets.sort_unstable();
             offsets.dedup();
             *offsets = Box::pin(self.sift(topic, offsets, &needle)).await?;

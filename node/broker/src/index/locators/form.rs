@@ -19,7 +19,7 @@ use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_varints},
     ids::LogId,
 };
-use wiber_storage::{DiskFile, Place};
+use wiber_storage::{DiskFile, FramePosition};
 
 use crate::index::{Damage, file::checksum};
 
@@ -55,7 +55,7 @@ impl TopicHash {
 pub(crate) struct Row {
     pub offset: u64,
     /// The entry that has the record now, and the record's bytes in that entry.
-    pub place: Place,
+    pub place: FramePosition,
     pub bytes: Range<usize>,
     pub checksum: u32,
     /// The final Lamport time minus the one in the record.
@@ -70,7 +70,7 @@ pub(crate) struct Row {
 #[derive(Default)]
 pub(crate) struct Locator {
     pub first_index: u64,
-    pub last: Place,
+    pub last: FramePosition,
     /// The hash of the log up to `last`. It tells whether the file describes this log, and is the salt of all hashes.
     pub log_hash: u64,
     pub nodes: Vec<Arc<str>>,
@@ -111,7 +111,7 @@ impl Locator {
         }
         Ok(Self {
             first_index: reader.varint("first index")?,
-            last: Place {
+            last: FramePosition {
                 index: reader.varint("last index")?,
                 position: reader.varint("last position")?,
             },
@@ -164,7 +164,7 @@ impl Locator {
         Ok(Row {
             offset,
             checksum,
-            place: Place { index, position },
+            place: FramePosition { index, position },
             bytes: start..start + reader.varint_u32("length")? as usize,
             lamport_gain: reader.varint("Lamport time")?,
             origin: LogId {
@@ -190,7 +190,7 @@ struct EncodedRow {
 }
 
 impl Draft {
-    pub(crate) fn new(first_index: u64, last: Place, log_hash: u64) -> Self {
+    pub(crate) fn new(first_index: u64, last: FramePosition, log_hash: u64) -> Self {
         Self {
             locator: Locator {
                 first_index,

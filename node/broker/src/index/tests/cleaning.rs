@@ -8,13 +8,13 @@ use wiber_protocol::{
     topic_op::{Discard, Setting, TopicOp},
     upkeep::{ClusterLimits, Copied, Upkeep},
 };
-use wiber_state::{DELETED_TOPIC_MS, Survey};
+use wiber_state::{DELETED_TOPIC_MS, UsageSurvey};
 
 use super::*;
 use crate::{
     read::live::LiveReader,
     upkeep::{
-        cleaning::{Plan, Round, decide},
+        cleaning::{Plan, CleaningRound, decide},
         timers,
     },
 };
@@ -134,13 +134,13 @@ impl Case {
 
     /// Does one step of cleaning, as a leader that was just elected. A publish overtakes the step's entry.
     fn clean(&mut self) {
-        let mut survey = Survey::new(&self.node.state);
+        let mut survey = UsageSurvey::new(&self.node.state);
         while survey.step(&self.node.state) {}
         let step = match decide(&survey.finish(), 0) {
             None => return,
             Some(Plan::Cut(last_index)) => Upkeep::Cut { last_index },
             Some(Plan::Copy(last)) => {
-                Upkeep::Chunk(Round::new(self.reader(), last).next_chunk().unwrap().unwrap())
+                Upkeep::Chunk(CleaningRound::new(self.reader(), last).next_chunk().unwrap().unwrap())
             }
         };
         let record = self.record();

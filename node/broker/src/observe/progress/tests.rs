@@ -3,12 +3,12 @@ use std::time::Duration;
 use super::*;
 
 /// Runs a group with a worker for some seconds, and returns its harms. `second` changes the facts.
-fn harms_after(seconds: u64, second: impl Fn(u64, &mut Facts)) -> Vec<Harm> {
+fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm> {
     let start = Instant::now();
-    let (mut pace, mut harms) = (Pace::new(start, Attempts::default()), Vec::new());
-    let mut facts = Facts {
+    let (mut pace, mut harms) = (RatesAndTimers::new(start, Attempts::default()), Vec::new());
+    let mut facts = GroupSample {
         has_worker: Some(true),
-        ..Facts::default()
+        ..GroupSample::default()
     };
     for at in 1..=seconds {
         second(at, &mut facts);
@@ -20,7 +20,7 @@ fn harms_after(seconds: u64, second: impl Fn(u64, &mut Facts)) -> Vec<Harm> {
 }
 
 /// Adds attempts of 100 ms.
-fn work(facts: &mut Facts, done: u64, first_failed: u64, failed_again: u64) {
+fn work(facts: &mut GroupSample, done: u64, first_failed: u64, failed_again: u64) {
     let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
     (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);
     (of.done, of.failed, of.first_failed) = (
@@ -32,7 +32,7 @@ fn work(facts: &mut Facts, done: u64, first_failed: u64, failed_again: u64) {
 
 #[test]
 fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_while_paused() {
-    let fail = |at, facts: &mut Facts| {
+    let fail = |at, facts: &mut GroupSample| {
         facts.counts.retrying = 3;
         work(facts, 0, if at == 1 { 3 } else { 0 }, 0);
     };
@@ -71,7 +71,7 @@ fn one_bad_job_is_told_from_many_with_and_without_other_work() {
 #[test]
 fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
     let hold = |usual_ms| {
-        move |_, facts: &mut Facts| {
+        move |_, facts: &mut GroupSample| {
             (facts.counts.running, facts.signs.oldest_delivery) = (1, Some((9, 9)));
             (facts.signs.attempts.timed, facts.signs.attempts.timed_ms) = (1, usual_ms);
         }
@@ -93,7 +93,7 @@ fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
 #[test]
 fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
     let backlog = |waiting, rate| {
-        move |at, facts: &mut Facts| {
+        move |at, facts: &mut GroupSample| {
             (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
             facts.held_by = Some(LaneWait::MaxRunning);
             work(facts, rate, 0, 0);
@@ -108,7 +108,7 @@ fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
 #[test]
 fn a_rate_limit_is_harmless_unless_the_backlog_grows() {
     let limited = |new_per_s: u64| {
-        move |at: u64, facts: &mut Facts| {
+        move |at: u64, facts: &mut GroupSample| {
             facts.counts.waiting = 500 + new_per_s * at - at;
             facts.held_by = (at % 2 == 1).then_some(LaneWait::Rate);
             work(facts, 1, 0, 0);
@@ -122,7 +122,7 @@ fn a_rate_limit_is_harmless_unless_the_backlog_grows() {
 #[test]
 fn a_nats_consumer_lacks_a_worker_if_nobody_takes_what_it_could_deliver() {
     let wait = |is_full| {
-        move |_, facts: &mut Facts| {
+        move |_, facts: &mut GroupSample| {
             (facts.counts.waiting, facts.has_worker, facts.is_full) = (5, None, is_full);
         }
     };

@@ -11,7 +11,7 @@ fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
     Sample {
         line,
         pending: 0,
-        facts: Facts::default(),
+        facts: GroupSample::default(),
     }
 }
 
@@ -126,16 +126,16 @@ fn a_group_is_stuck_only_if_records_wait_and_nothing_moves() {
                 ..sample("long job", |line| line.lag = 1)
             },
             Sample {
-                facts: Facts {
+                facts: GroupSample {
                     is_paused: true,
-                    ..Facts::default()
+                    ..GroupSample::default()
                 },
                 ..sample("paused", |line| line.lag = 5)
             },
             Sample {
-                facts: Facts {
+                facts: GroupSample {
                     parked_keys: 1,
-                    ..Facts::default()
+                    ..GroupSample::default()
                 },
                 ..sample("parked", |line| line.lag = 5)
             },

@@ -66,12 +66,12 @@ impl Transport for FaultyTransport {
 
 /// The sending side of a connection while fault injection is off. It passes frames on directly, and inserts the delay
 /// queue once faults are switched on.
-struct Dormant {
+struct FaultlessSender {
     out: FramesOut,
     waiting: Option<(Faults, Arc<OnceLock<Peer>>)>,
 }
 
-impl Sink<Bytes> for Dormant {
+impl Sink<Bytes> for FaultlessSender {
     type Error = io::Error;
 
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -124,7 +124,7 @@ impl Faults {
     /// discards the queued frames.
     pub(super) fn queued(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
         if !self.are_allowed() {
-            return Box::pin(Dormant {
+            return Box::pin(FaultlessSender {
                 out,
                 waiting: Some((self.clone(), peer)),
             });

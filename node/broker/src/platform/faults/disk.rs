@@ -35,21 +35,21 @@ impl FlushDelay {
 }
 
 /// A disk or a file with delayed flushes.
-pub(super) struct Slow<T: ?Sized> {
+pub(super) struct SlowFlushing<T: ?Sized> {
     pub(super) inner: Arc<T>,
     pub(super) delay: Arc<FlushDelay>,
 }
 
-impl Slow<dyn Disk> {
+impl SlowFlushing<dyn Disk> {
     fn slow(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(Slow {
+        Arc::new(SlowFlushing {
             inner,
             delay: self.delay.clone(),
         })
     }
 }
 
-impl Disk for Slow<dyn Disk> {
+impl Disk for SlowFlushing<dyn Disk> {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.inner.create(path).map(|file| self.slow(file))
     }
@@ -96,7 +96,7 @@ impl Disk for Slow<dyn Disk> {
     }
 }
 
-impl DiskFile for Slow<dyn DiskFile> {
+impl DiskFile for SlowFlushing<dyn DiskFile> {
     fn size_bytes(&self) -> io::Result<u64> {
         self.inner.size_bytes()
     }

@@ -149,7 +149,7 @@ impl PatternCursor {
         self.found_up_to = matches.next;
         self.found = matches.entries.into();
         let Some(first) = self.found.front() else {
-            let mut page = Taken::default();
+            let mut page = PageRecords::default();
             self.is_end &= self.take(&mut page, matches.records);
             return Ok(page.records);
         };
@@ -216,7 +216,7 @@ impl PatternCursor {
 
     /// Returns the stored records of the next entries of `found`.
     async fn read_found(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
-        let mut page = Taken::default();
+        let mut page = PageRecords::default();
         while let Some(matched) = self.found.front()
             && let Some(records) = replica.hot_matched(matched)?
             && self.take_stored(replica, &mut page, records)
@@ -238,7 +238,7 @@ impl PatternCursor {
 
     /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::take`], but skips
     /// records that are deleted or already delivered.
-    fn take_stored(&mut self, replica: &Replica, page: &mut Taken, mut records: Vec<Committed>) -> bool {
+    fn take_stored(&mut self, replica: &Replica, page: &mut PageRecords, mut records: Vec<Committed>) -> bool {
         let state = replica.state.read();
         if !self.place.is_checked(&state) {
             self.forget_found();
@@ -255,7 +255,7 @@ impl PatternCursor {
 
     /// Adds `records` to `page` until it is full, and returns whether all were added. The remaining records are not
     /// cached for the next page but read again, because they may be deleted in the meantime.
-    fn take(&mut self, page: &mut Taken, records: Vec<Committed>) -> bool {
+    fn take(&mut self, page: &mut PageRecords, records: Vec<Committed>) -> bool {
         for committed in records {
             if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {
                 return false;
@@ -300,7 +300,7 @@ impl PatternCursor {
 
 /// The records of a page, and their total size.
 #[derive(Default)]
-struct Taken {
+struct PageRecords {
     records: Vec<Committed>,
     bytes: usize,
 }

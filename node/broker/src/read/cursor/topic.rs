@@ -2,9 +2,9 @@
 
 use tokio::sync::watch;
 use wiber_protocol::line::Keys;
-use wiber_state::{Committed, Found, Position, Query, Selection, Start};
+use wiber_state::{Committed, FoundEntries, Position, Query, Selection, Start};
 
-use super::{Next, PAGE_BYTES, PAGE_RECORDS, Page, TableRest, keys::FollowedKeys};
+use super::{NextRead, PAGE_BYTES, PAGE_RECORDS, Page, TableRest, keys::FollowedKeys};
 use crate::{
     read::{
         fetch::FetchError,
@@ -59,9 +59,9 @@ impl TopicCursor {
         self.follows_start = true;
     }
 
-    pub(super) fn next(&self) -> Next {
+    pub(super) fn next(&self) -> NextRead {
         let table = self.table.as_ref();
-        table.map_or(Next::Offset(self.next), |table| Next::Table {
+        table.map_or(NextRead::Offset(self.next), |table| NextRead::Table {
             first: table.first,
             last: table.last,
         })
@@ -206,8 +206,8 @@ impl TopicCursor {
             return None;
         }
         match state.find_selected(&self.topic, &unread, HOT_ENTRIES) {
-            Found::Positions(positions) => Some((unread, positions)),
-            Found::InFile(_) => None,
+            FoundEntries::Positions(positions) => Some((unread, positions)),
+            FoundEntries::InFile(_) => None,
         }
     }
 }

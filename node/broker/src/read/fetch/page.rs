@@ -11,10 +11,10 @@ use wiber_protocol::{
     entry::{Entry, HEADER_BYTES},
     upkeep::SkimmedChunk,
 };
-use wiber_state::{ChunkPlace, Found, Outline, Piece, Position, Selection, State};
+use wiber_state::{ChunkPlace, FoundEntries, Outline, Piece, Position, Selection, State};
 use wiber_storage::Log;
 
-use super::{Committed, POSITIONS, READ_BYTES, damaged, hot, sieve::Sieve};
+use super::{Committed, POSITIONS, READ_BYTES, damaged, hot, sieve::MatchCollector};
 use crate::{
     applied::outlines::{Key, Outlines},
     index::Index,
@@ -26,7 +26,7 @@ const FEW_RECORDS: usize = 16;
 
 /// Where the next records of a page are.
 pub(super) enum Source {
-    Entries(Found),
+    Entries(FoundEntries),
     Chunk(ChunkPlace),
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Page {
     left_bytes: usize,
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
-    pub sieve: Option<Box<Sieve>>,
+    pub sieve: Option<Box<MatchCollector>>,
     /// Set if the page may use this index's locators. A text search may not.
     pub index: Option<Arc<Index>>,
 }
@@ -88,7 +88,7 @@ impl Page {
     /// Adds the records of log entries that are in memory. Returns the part of `source` that must be read from files.
     pub(super) fn add_hot(&mut self, log: &Log, source: Source) -> io::Result<Option<Source>> {
         let mut positions = match source {
-            Source::Entries(Found::Positions(positions)) => positions,
+            Source::Entries(FoundEntries::Positions(positions)) => positions,
             source => return Ok((self.add_kept(&source)? == 0).then_some(source)),
         };
         for (taken, position) in positions.iter().enumerate() {
@@ -106,7 +106,7 @@ impl Page {
                 .transpose()
                 .map_err(damaged)?;
             let Some(entry) = entry.filter(|entry| !self.prefers_locator(entry)) else {
-                return Ok(Some(Source::Entries(Found::Positions(
+                return Ok(Some(Source::Entries(FoundEntries::Positions(
                     positions.split_off(taken),
                 ))));
             };
@@ -167,8 +167,8 @@ impl Page {
                 }
                 Ok(())
             }
-            Source::Entries(Found::Positions(positions)) => self.add_entries(reader, &positions),
-            Source::Entries(Found::InFile(range)) => {
+            Source::Entries(FoundEntries::Positions(positions)) => self.add_entries(reader, &positions),
+            Source::Entries(FoundEntries::InFile(range)) => {
                 let tables = reader.index.tables(range.segment)?;
                 let limit = self.unread.max_entries().min(POSITIONS);
                 let positions =

@@ -43,12 +43,12 @@ impl Needle {
 }
 
 /// Collects the offsets of the records that contain the search text, while a page is read.
-pub(super) struct Sieve {
+pub(super) struct MatchCollector {
     pub needle: Needle,
     offsets: Vec<u64>,
 }
 
-impl Sieve {
+impl MatchCollector {
     pub(super) fn add(&mut self, offset: u64, record: &Record) {
         let unique = record
             .extras()
@@ -92,7 +92,7 @@ impl Replica {
                 break;
             }
             let mut page = Page::new(topic, selection, PAGE_BYTES, self.outlines.clone());
-            page.sieve = Some(Box::new(Sieve {
+            page.sieve = Some(Box::new(MatchCollector {
                 needle: needle.clone(),
                 offsets: Vec::new(),
             }));

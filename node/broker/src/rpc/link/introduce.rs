@@ -13,7 +13,7 @@ use wiber_protocol::{
     rpc::{Body, Frame, Hello, Request, Response},
 };
 
-use super::Local;
+use super::LocalNode;
 use crate::platform::transport::{Connection, Transport};
 
 /// After a peer has closed this many connections in a row without answering, assume that it does not support
@@ -25,7 +25,7 @@ const UNANSWERED_HELLOS: u32 = 2;
 pub(super) async fn connect(
     transport: &dyn Transport,
     address: &Member,
-    local: &Local,
+    local: &LocalNode,
 ) -> io::Result<(Connection, Option<Hello>)> {
     for _ in 0..UNANSWERED_HELLOS {
         let mut connection = open(transport, address, local).await?;
@@ -37,7 +37,7 @@ pub(super) async fn connect(
     Ok((open(transport, address, local).await?, None))
 }
 
-async fn open(transport: &dyn Transport, address: &Member, local: &Local) -> io::Result<Connection> {
+async fn open(transport: &dyn Transport, address: &Member, local: &LocalNode) -> io::Result<Connection> {
     timeout(local.timings.connect, transport.connect(address))
         .await
         .map_err(|_| io::ErrorKind::TimedOut)?
@@ -47,7 +47,7 @@ async fn open(transport: &dyn Transport, address: &Member, local: &Local) -> io:
 async fn say_hello(
     connection: &mut Connection,
     address: &Member,
-    local: &Local,
+    local: &LocalNode,
 ) -> io::Result<Option<Hello>> {
     let request = Frame {
         header: local.header(None, local.trace.next_rpc_id(), false),

@@ -11,7 +11,7 @@ use wiber_protocol::{
     rpc::{Body, Frame, Response},
 };
 
-use super::{ARRIVING, Connected, LinkError, Local, Outgoing, Pending, Presence, Shared, introduce};
+use super::{ARRIVING, Connected, LinkError, LocalNode, Outgoing, Pending, Presence, Shared, introduce};
 use crate::{
     platform::{
         runtime,
@@ -30,7 +30,7 @@ const SILENCE_CHECK: Duration = Duration::from_millis(500);
 /// The task that owns the connection to a peer. It ends when the node stops or the last handle of the link is dropped.
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalNode>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) queue: mpsc::Receiver<Outgoing>,
@@ -164,7 +164,7 @@ async fn write_requests(
     mut out: FramesOut,
     queue: &mut mpsc::Receiver<Outgoing>,
     shared: Arc<Shared>,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
 ) -> String {
     while let Some(outgoing) = queue.recv().await {
         let mut next = Some(outgoing);
@@ -185,7 +185,7 @@ async fn write_requests(
 
 /// Builds the frame of a request and registers the request, so that its answer finds the caller. Returns `None` if the
 /// caller no longer waits or too many requests are unanswered.
-fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> {
+fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Frame> {
     let Outgoing {
         is_followed,
         request,
@@ -241,7 +241,7 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &Local) -> Option<Frame> 
     })
 }
 
-async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local>) -> String {
+async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
     // A peer that sent no hello is either an old version or shutting down. So wait for its first answer before
     // recording it as an old version.
@@ -297,7 +297,7 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
 
 /// Returns whether a request has waited for a long time ([`crate::timings::Timings::silence`]) and the peer has sent
 /// nothing in this time.
-fn is_silent(shared: &Shared, local: &Local, heard_us: u64) -> bool {
+fn is_silent(shared: &Shared, local: &LocalNode, heard_us: u64) -> bool {
     let oldest_us = shared
         .pending
         .lock()

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Extent,
+    ConversationExtent,
     hidden::{ATTEMPTS, HiddenTopic, KeyWrite, NotStored},
 };
 use crate::{
@@ -47,7 +47,7 @@ impl Session {
             let mut writes = Vec::new();
             for ((topic, person), offset) in &mut offsets {
                 share_thread().await;
-                let found = Extent::with_markers(&replica, topic)
+                let found = ConversationExtent::with_markers(&replica, topic)
                     .await
                     .map_err(ReadError::from)?;
                 let (Some(side), Some((extent, read))) = (side_of(topic, person), found) else {

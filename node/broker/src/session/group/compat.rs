@@ -11,7 +11,7 @@ use wiber_state::{
 use super::feed::{JobPage, PAGE_BYTES};
 use crate::{
     delivery::{
-        MembershipEnd, News,
+        MembershipEnd, MemberOutput,
         compat::{DeliveredRecord, MemberHandle},
     },
     read::fetch::FetchError,
@@ -37,7 +37,7 @@ impl Assignments {
         }
     }
 
-    pub(super) async fn news(&mut self) -> Result<News, MembershipEnd> {
+    pub(super) async fn news(&mut self) -> Result<MemberOutput, MembershipEnd> {
         for offset in std::mem::take(&mut self.deleted) {
             self.handle.report_deleted(offset).await;
         }
@@ -45,17 +45,17 @@ impl Assignments {
             let assignment = self.handle.next().await?;
             self.unread = assignment.delivered;
             if let Some((first, last)) = assignment.skipped {
-                return Ok(News::Skipped(first, last));
+                return Ok(MemberOutput::Skipped(first, last));
             }
         }
-        Ok(News::Jobs)
+        Ok(MemberOutput::Jobs)
     }
 
     pub(super) fn has_redelivery(&self) -> bool {
         self.unread.iter().any(|assigned| assigned.delivery > 1)
     }
 
-    /// Reads the next records that are still assigned to this member. Call it after [`News::Jobs`].
+    /// Reads the next records that are still assigned to this member. Call it after [`MemberOutput::Jobs`].
     pub(super) async fn read(&mut self, key: &Key) -> Result<JobPage, FetchError> {
         let offsets: Vec<_> = self.unread.iter().map(|assigned| assigned.offset).collect();
         let page = self.replica.load(key, &offsets, PAGE_BYTES).await?;

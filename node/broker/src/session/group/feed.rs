@@ -8,7 +8,7 @@ use wiber_state::{Committed, Key};
 use super::compat::Assignments;
 use crate::{
     budget::output::Account,
-    delivery::{Feed, Job, MembershipEnd, News, OnSend},
+    delivery::{Feed, Job, MembershipEnd, MemberOutput, OnSend},
     observe::counters::count_many,
     platform::pauses::share_thread,
     read::fetch::FetchError,
@@ -58,7 +58,7 @@ impl MemberFeed {
                 Source::Member(feed) => feed.news().await,
                 Source::Coordinated(assignments) => assignments.news().await,
             };
-            if let News::Skipped(first, last) = news.map_err(FeedError::Ended)? {
+            if let MemberOutput::Skipped(first, last) = news.map_err(FeedError::Ended)? {
                 return Ok(MemberNews::Skipped(first, last));
             }
             share_thread().await;

@@ -6,7 +6,7 @@ use wiber_state::{Filter, Query, Start, selection_steps};
 
 use super::ReadEnd;
 use crate::{
-    budget::output::{Account, Charge},
+    budget::output::{Account, MemoryCharge},
     read::{
         fetch::{FetchError, PAGE_BYTES},
         render::WriteRecord,
@@ -18,7 +18,7 @@ use crate::{
 const BACK_STEP: u64 = 1_024;
 
 /// Pages of formatted lines that wait to be sent. Each page is charged to the output budget while it waits.
-pub(super) type Pages = VecDeque<(Vec<u8>, Charge)>;
+pub(super) type Pages = VecDeque<(Vec<u8>, MemoryCharge)>;
 
 /// Returns the position at which the last `count` records of a topic begin. A large `count` is walked in steps, and the
 /// state's lock is released between them.

@@ -75,9 +75,9 @@ impl Session {
         state: &'a State,
         queue: Option<&str>,
         after: &str,
-    ) -> Result<Vec<Listed<'a>>, ScheduleError> {
+    ) -> Result<Vec<ListedSchedule<'a>>, ScheduleError> {
         let all = &state.schedules;
-        let mut found: Vec<Listed<'_>> = match queue {
+        let mut found: Vec<ListedSchedule<'_>> = match queue {
             Some(queue) => all
                 .of_topic(queue)
                 .map(|(name, known)| (name.into(), name, known))
@@ -146,7 +146,7 @@ impl Session {
 }
 
 /// `(listed name, declared name, schedule)`.
-type Listed<'a> = (Cow<'a, str>, &'a str, &'a Scheduled);
+type ListedSchedule<'a> = (Cow<'a, str>, &'a str, &'a Scheduled);
 
 /// Looks up the schedule `name`. Returns `(declared name, schedule)`.
 pub(super) fn find<'a>(

@@ -11,11 +11,11 @@ use std::{
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
 
-use super::{Message, Publisher, Standing};
+use super::{Message, Publisher, NodeFreshness};
 use crate::{
     broker::{
         Broker,
-        consumers::{Ending, NatsPort},
+        consumers::{PullEndReason, NatsPort},
     },
     platform::transport::Connection,
     rights::Rights,
@@ -28,7 +28,7 @@ use crate::{
 pub struct NatsNode {
     /// A session without any right.
     pub session: Session,
-    pub standing: Arc<Standing>,
+    pub standing: Arc<NodeFreshness>,
     broker: Arc<Broker>,
 }
 
@@ -67,7 +67,7 @@ impl NatsNode {
     /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
     pub fn end_pulls(&self) {
         for consumer in self.broker.consumers.all() {
-            consumer.receivers.end(Ending::Shutdown);
+            consumer.receivers.end(PullEndReason::Shutdown);
             consumer.demand_signal().notify_one();
         }
     }

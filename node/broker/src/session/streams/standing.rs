@@ -11,14 +11,14 @@ use tokio::{
 };
 use wiber_state::mutant::{self, Mutant};
 
-use crate::{read::standing::Finding, replica::Replica};
+use crate::{read::standing::FreshnessCheck, replica::Replica};
 
 /// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If all checks fail for the
 /// same period, the node sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
 
 #[derive(Default)]
-struct Known {
+struct LastCheck {
     /// Until when the last successful check is valid.
     current_until: Option<Instant>,
     /// When the current series of checks that found this node behind the leader began. `None` if the node is not known
@@ -28,17 +28,17 @@ struct Known {
 
 /// Whether this node is current enough for its NATS clients.
 #[derive(Default)]
-pub struct Standing {
+pub struct NodeFreshness {
     /// Whether the last check failed to confirm that this node is current.
     is_unfit: watch::Sender<bool>,
-    known: Mutex<Known>,
+    known: Mutex<LastCheck>,
     /// Why this node refuses NATS clients, or `None` while it serves them. Each client's connection watches this
     /// channel.
     refusal: watch::Sender<Option<&'static str>>,
     has_client: Notify,
 }
 
-impl Standing {
+impl NodeFreshness {
     /// Returns whether this node had all committed entries a moment ago.
     pub fn is_current(&self) -> bool {
         self.known.lock().current_until > Some(Instant::now())
@@ -75,18 +75,18 @@ impl Standing {
             }
             let began = Instant::now();
             let finding = replica.check_standing().await;
-            let is_unfit = !matches!(finding, Finding::Current);
+            let is_unfit = !matches!(finding, FreshnessCheck::Current);
             self.is_unfit
                 .send_if_modified(|old| std::mem::replace(old, is_unfit) != is_unfit);
             let (refusal, pause) = match finding {
-                Finding::Current => {
-                    *self.known.lock() = Known {
+                FreshnessCheck::Current => {
+                    *self.known.lock() = LastCheck {
                         current_until: Some(began + valid),
                         behind_since: None,
                     };
                     (None, timings.read_index / 2)
                 }
-                Finding::Behind(leader, reason) => {
+                FreshnessCheck::Behind(leader, reason) => {
                     let mut known = self.known.lock();
                     known.current_until = None;
                     let has_lasted = known.behind_since.get_or_insert_with(Instant::now).elapsed() >= valid;
@@ -96,7 +96,7 @@ impl Standing {
                         && !mutant::is_broken(Mutant::HeartbeatsWhileBehind);
                     (must_leave.then_some(reason), timings.heartbeat)
                 }
-                Finding::Undecided => {
+                FreshnessCheck::Undecided => {
                     self.known.lock().behind_since = None;
                     (None, timings.heartbeat * 2)
                 }

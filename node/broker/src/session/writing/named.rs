@@ -10,7 +10,7 @@ use wiber_protocol::{
 use wiber_state::Command;
 
 #[derive(Debug, Default)]
-pub struct Named {
+pub struct RecordNames {
     /// The records' topics, run-length encoded. Each item is `(topic, index after the run's last record)`.
     topics: Vec<(Arc<str>, usize)>,
     ids: String,
@@ -58,7 +58,7 @@ impl From<&TopicAction> for Request {
     }
 }
 
-impl Named {
+impl RecordNames {
     pub(super) fn of(records: &[Record]) -> Self {
         let mut named = Self {
             topics: Vec::new(),
@@ -164,9 +164,9 @@ mod tests {
                 ..Record::default()
             })
             .collect();
-        let named = Named::of(&records);
+        let named = RecordNames::of(&records);
         assert_eq!(named.len(), pairs.len());
         assert_eq!(named.iter().collect::<Vec<_>>(), pairs);
-        assert_eq!(Named::default().iter().count(), 0);
+        assert_eq!(RecordNames::default().iter().count(), 0);
     }
 }

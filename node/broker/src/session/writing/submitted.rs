@@ -7,7 +7,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 
-use super::{Named, Session};
+use super::{RecordNames, Session};
 use crate::{
     broker::Pending,
     observe::{
@@ -23,7 +23,7 @@ const ID_TAKEN: PublishOutcome = PublishOutcome::Job(JobOutcome::StepRefused(Ste
 /// Records that were submitted together. If this handle is dropped, records that still wait to be batched are not
 /// stored.
 pub struct Submitted {
-    pub(super) named: Named,
+    pub(super) named: RecordNames,
     pub(super) pending: Pending,
     pub(super) audited: Vec<Audited>,
     pub(super) is_followed: bool,
@@ -31,7 +31,7 @@ pub struct Submitted {
 
 impl Session {
     /// Waits for the result of submitted records. Later reads in this session are guaranteed to see these records.
-    pub async fn result(&self, submitted: Submitted) -> (Named, PublishResult) {
+    pub async fn result(&self, submitted: Submitted) -> (RecordNames, PublishResult) {
         let (named, counters) = (submitted.named, self.counters());
         let (mut result, elapsed) = submitted.pending.result().await;
         if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
@@ -69,7 +69,7 @@ impl Session {
 
     /// Gives the refusal of a step also to the duplicate messages that have caused it, so that the worker can leave
     /// them out. `apply` does not name them. A node that cannot catch up names none.
-    async fn find_duplicates(&self, named: &Named, outcomes: &mut [PublishOutcome]) {
+    async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;
         };
@@ -81,7 +81,7 @@ impl Session {
         }
     }
 
-    fn note(&self, named: &Named, outcomes: &[PublishOutcome], is_followed: bool) {
+    fn note(&self, named: &RecordNames, outcomes: &[PublishOutcome], is_followed: bool) {
         let (counters, trace) = (self.counters(), self.trace());
         for ((topic, _), outcome) in named.iter().zip(outcomes) {
             match outcome {

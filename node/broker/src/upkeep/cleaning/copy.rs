@@ -17,7 +17,7 @@ const READS_PER_CHUNK: usize = 16;
 /// One round of cleaning, which copies the live records up to the log index `last_index`. It reads the chunks of
 /// earlier rounds first, and then the original entries.
 #[derive(Clone)]
-pub(crate) struct Round {
+pub(crate) struct CleaningRound {
     reader: LiveReader,
     last_index: u64,
     chunk_bytes: usize,
@@ -25,7 +25,7 @@ pub(crate) struct Round {
     next_address: u64,
 }
 
-impl Round {
+impl CleaningRound {
     pub(crate) fn new(reader: LiveReader, last_index: u64) -> Self {
         let quarter_segment = usize::try_from(reader.state.read().limits.segment_bytes / 4);
         let chunk_bytes = quarter_segment.map_or(CHUNK_BYTES, |bytes| bytes.clamp(1, CHUNK_BYTES));

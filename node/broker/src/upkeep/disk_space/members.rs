@@ -18,7 +18,7 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{
     replica::Replica,
-    write::disk_space::{PERIOD, Purpose, UNLIMITED},
+    write::disk_space::{PERIOD, WritePurpose, UNLIMITED},
 };
 
 /// How often the leader asks for disk reports while disk space is scarce. Applies only while the log changes and no
@@ -28,7 +28,7 @@ const PLENTY_PAUSE: Duration = Duration::from_secs(10);
 
 /// What a member with a full disk needs in order to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Help {
+enum SpaceRemedy {
     /// The member only has to wait for cleaning to continue.
     Cleaning,
     /// The member needs permission to spend its reserve on entries or a snapshot.
@@ -50,7 +50,7 @@ pub(crate) struct Pressure {
 
 /// Returns what `member` needs in order to free space. Returns `None` if its disk is not full, or if the live records
 /// alone would fill that disk.
-fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
+fn help_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemedy> {
     let (log, step) = (&replica.disk_space.log, replica.disk_space.smallest_step());
     if !member.is_full() || member.log_bytes < step {
         return None;
@@ -66,17 +66,17 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
         .file_bytes()
         .saturating_sub(log.bytes_before(member.end_index));
     Some(if gets_snapshot(replica, member) {
-        Help::Permission
+        SpaceRemedy::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
         // The cut is already far enough, but the leader has not yet deleted the entries before it. Wait, because the
         // leader would still send those entries instead of the snapshot.
-        Help::Cleaning
+        SpaceRemedy::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
-        Help::Cut(member.end_index)
+        SpaceRemedy::Cut(member.end_index)
     } else if cut_entry >= Some(member.end_index) {
-        Help::Permission
+        SpaceRemedy::Permission
     } else {
-        Help::Cleaning
+        SpaceRemedy::Cleaning
     })
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
             && space.is_scarce(report.room_bytes())
             && report.room_bytes() < report.capacity_bytes / 16;
         pressure.is_high |= is_nearly_full || help.is_some();
-        if let Some(Help::Cut(index)) = help {
+        if let Some(SpaceRemedy::Cut(index)) = help {
             pressure.cut = pressure.cut.max(Some(index));
         }
     }
@@ -144,7 +144,7 @@ pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
         ask_all(replica, false).await;
     }
     if space.is_full() {
-        return space.budget(Purpose::Copies);
+        return space.budget(WritePurpose::Copies);
     }
     let (own, others) = (space.report(), space.of_members.lock());
     // Divide the free space by the number of members, because they may share one disk.
@@ -238,7 +238,7 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
         let spends_reserve = match known {
-            Some((_, report)) if help_for(replica, report) == Some(Help::Permission) => true,
+            Some((_, report)) if help_for(replica, report) == Some(SpaceRemedy::Permission) => true,
             Some((_, report)) => is_full && !is_too_far_behind(replica, report, lacks_member),
             None => {
                 let end_index = replica

@@ -17,12 +17,12 @@ const DELAYED_SAMPLE: usize = 16;
 
 /// What the status says about the disk.
 #[derive(Clone, Default)]
-pub(crate) struct Measured {
+pub(crate) struct DiskMeasurement {
     pub disk: Option<DiskStatus>,
     pub filling: Option<Filling>,
 }
 
-pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &mut History) -> Measured {
+pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &mut History) -> DiskMeasurement {
     let disk = |forecast: Forecast| {
         Some(DiskStatus {
             size_bytes: size.size_bytes,
@@ -31,7 +31,7 @@ pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &m
         })
     };
     let Some(replica) = replica else {
-        return Measured {
+        return DiskMeasurement {
             disk: disk(Forecast::default()),
             filling: None,
         };
@@ -51,7 +51,7 @@ pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &m
     } else {
         history.add(sample, size.size_bytes)
     };
-    let mut measured = Measured {
+    let mut measured = DiskMeasurement {
         disk: disk(forecast),
         filling: None,
     };
@@ -108,7 +108,7 @@ fn size_of(state: &State, name: &str, topic: &Topic) -> u64 {
 }
 
 /// Returns the warning about a disk that is filling or full.
-pub(crate) fn sentence(measured: &Measured, is_full: bool) -> Option<String> {
+pub(crate) fn sentence(measured: &DiskMeasurement, is_full: bool) -> Option<String> {
     let topics = measured
         .filling
         .iter()

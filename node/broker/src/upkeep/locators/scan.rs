@@ -9,7 +9,7 @@ use wiber_protocol::{
     upkeep::{CopyPlace, Upkeep},
 };
 use wiber_state::{State, Tables, Topic, next_lamport};
-use wiber_storage::Place;
+use wiber_storage::FramePosition;
 
 use crate::{
     index::{Draft, Row, TopicHash},
@@ -33,8 +33,8 @@ pub(super) struct Scan {
 }
 
 /// The batch of one log entry.
-struct Placed {
-    place: Place,
+struct EntryBatch {
+    place: FramePosition,
     batch: Skimmed,
     /// Where the batch begins in its entry.
     start: usize,
@@ -80,7 +80,7 @@ impl Scan {
         self.reader.index.save_locator(self.draft).map(|()| None)
     }
 
-    fn add_entry(&mut self, entry: &Entry, place: Place) -> io::Result<()> {
+    fn add_entry(&mut self, entry: &Entry, place: FramePosition) -> io::Result<()> {
         let (copies, bytes) = match entry.kind {
             EntryKind::Records => (None, entry.payload()),
             EntryKind::Upkeep if Upkeep::is_chunk(&entry.payload()) => {
@@ -91,7 +91,7 @@ impl Scan {
         };
         let start = entry.bytes().len() - bytes.len();
         let (batch, records) = Skimmed::with_records(bytes).map_err(invalid)?;
-        let placed = Placed { place, batch, start };
+        let placed = EntryBatch { place, batch, start };
         match copies {
             Some(copies) => self.add_copies(&placed, &records, &copies),
             None => self.add_originals(&placed, &records, entry.log_id)?,
@@ -99,7 +99,7 @@ impl Scan {
         Ok(())
     }
 
-    fn add_copies(&mut self, placed: &Placed, records: &[Undecoded], copies: &[CopyPlace]) {
+    fn add_copies(&mut self, placed: &EntryBatch, records: &[Undecoded], copies: &[CopyPlace]) {
         let mut topics = vec![None; placed.batch.names().len()];
         for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {
             let topic = topics[record.topic].get_or_insert_with(|| {
@@ -118,7 +118,7 @@ impl Scan {
     }
 
     /// Works out the offsets and Lamport times as `apply` has.
-    fn add_originals(&mut self, placed: &Placed, records: &[Undecoded], origin: LogId) -> io::Result<()> {
+    fn add_originals(&mut self, placed: &EntryBatch, records: &[Undecoded], origin: LogId) -> io::Result<()> {
         let (state, note) = self.reader.note(origin.index, &mut self.tables)?;
         let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();
         accepted.retain(|(ordinal, _)| note.rejected.binary_search(ordinal).is_err());
@@ -145,7 +145,7 @@ impl Scan {
 
     fn add(
         &mut self,
-        placed: &Placed,
+        placed: &EntryBatch,
         record: &Undecoded,
         (topic, offset): (TopicHash, u64),
         (origin, lamport): (LogId, u64),

@@ -48,7 +48,7 @@ impl From<&Record> for Cause {
 
 /// Whether a batch requires or merely prefers log format 2, and why.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub(crate) enum FormatRequirement {
     None,
     /// Format 1 can store the batch, but format 2 is better. Either the batch writes to a conversation (a `dm:` topic),
     /// which format 1 cannot exempt from retention, or the cluster is near format 1's topic limit.
@@ -63,9 +63,9 @@ pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 
 impl NewTopics {
     /// Returns whether the next batch, `records`, requires or prefers log format 2.
-    pub(crate) fn demand(&mut self, records: &[Record], topics: &Topics) -> Demand {
+    pub(crate) fn demand(&mut self, records: &[Record], topics: &Topics) -> FormatRequirement {
         if let Some(record) = records.iter().find(|record| record.extras.is_some()) {
-            return Demand::Required(record.into());
+            return FormatRequirement::Required(record.into());
         }
         let is_new = |name: &&Arc<str>| topics.get(name).is_none();
         let messages = records
@@ -75,7 +75,7 @@ impl NewTopics {
             .clone()
             .find(|record| record.topic.starts_with(CONVERSATION_PREFIX))
         {
-            return Demand::Preferred(record.into());
+            return FormatRequirement::Preferred(record.into());
         }
         self.0.truncate(BATCHES_IN_FLIGHT - 1);
         self.0.push_front(
@@ -88,11 +88,11 @@ impl NewTopics {
         let new: BTreeSet<_> = self.0.iter().flatten().filter(is_new).collect();
         match new.last() {
             Some(name) if (topics.len() + new.len()) as u64 > SWITCH_TOPICS => {
-                Demand::Preferred(Cause::Request(format!(
+                FormatRequirement::Preferred(Cause::Request(format!(
                     "the new topic {name}, because there are more than {SWITCH_TOPICS}"
                 )))
             }
-            _ => Demand::None,
+            _ => FormatRequirement::None,
         }
     }
 }
@@ -111,9 +111,9 @@ mod tests {
             });
             new_topics.demand(&records.collect::<Vec<_>>(), &Topics::default())
         };
-        assert_eq!(demand(0..4_000), Demand::None);
-        assert_eq!(demand(0..4_000), Demand::None);
-        assert_eq!(demand(4_000..8_000), Demand::None);
-        assert!(matches!(demand(8_000..8_001), Demand::Preferred(_)));
+        assert_eq!(demand(0..4_000), FormatRequirement::None);
+        assert_eq!(demand(0..4_000), FormatRequirement::None);
+        assert_eq!(demand(4_000..8_000), FormatRequirement::None);
+        assert!(matches!(demand(8_000..8_001), FormatRequirement::Preferred(_)));
     }
 }

@@ -12,7 +12,7 @@ use xmlparser::{ElementEnd, Token, Tokenizer};
 
 /// What a listing says about a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::backup) struct About {
+pub(in crate::backup) struct FileMetadata {
     pub bytes: u64,
     /// By the clock of the place, or 0 if it names no time.
     pub written_us: i64,
@@ -20,7 +20,7 @@ pub(in crate::backup) struct About {
 
 /// Where the next page begins.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum NextPage {
     Token(String),
     /// Behind this key. A server that knows only version 1 sends no token.
     After(String),
@@ -28,14 +28,14 @@ pub(super) enum Next {
 
 #[derive(Default)]
 pub(super) struct Page {
-    pub files: Vec<(String, About)>,
+    pub files: Vec<(String, FileMetadata)>,
     token: String,
     is_truncated: Option<bool>,
 }
 
 impl Page {
     pub(super) fn parse(body: &[u8]) -> anyhow::Result<Self> {
-        let (mut page, mut file, mut is_encoded) = (Self::default(), <(String, About)>::default(), false);
+        let (mut page, mut file, mut is_encoded) = (Self::default(), <(String, FileMetadata)>::default(), false);
         let (mut path, mut content) = (Vec::new(), String::new());
         for token in Tokenizer::from(str::from_utf8(body)?.trim_start()) {
             match token? {
@@ -90,16 +90,16 @@ impl Page {
         self
     }
 
-    pub(super) fn next(&self) -> anyhow::Result<Option<Next>> {
+    pub(super) fn next(&self) -> anyhow::Result<Option<NextPage>> {
         Ok(match (self.is_truncated, self.token.is_empty()) {
             (Some(false), _) | (None, true) => None,
-            (_, false) => Some(Next::Token(self.token.clone())),
+            (_, false) => Some(NextPage::Token(self.token.clone())),
             (Some(true), true) => {
                 let (last, _) = self
                     .files
                     .last()
                     .context("the listing does not say where it goes on")?;
-                Some(Next::After(last.clone()))
+                Some(NextPage::After(last.clone()))
             }
         })
     }
@@ -141,7 +141,7 @@ mod tests {
             let body = body.as_bytes();
             assert_eq!(
                 Page::parse(body).unwrap().files,
-                [("a &+".to_owned(), About::default())]
+                [("a &+".to_owned(), FileMetadata::default())]
             );
             assert!((0..body.len()).all(|end| Page::parse(&body[..end]).is_err()));
         }

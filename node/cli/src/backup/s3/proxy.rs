@@ -13,7 +13,7 @@ use tokio::{
 use url::Url;
 
 use super::profile::variable;
-use crate::{backup::troubles::Lasting, outside};
+use crate::{backup::troubles::PermanentError, outside};
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A longer answer to `CONNECT` is an error.
@@ -92,8 +92,8 @@ impl Proxy {
         let refusal = format!("the proxy answers {status} to CONNECT {host}:{port}");
         match status {
             200..300 => Ok(socket),
-            407 => bail!(Lasting(refusal + LOGIN_HINT)),
-            403 | 405 => bail!(Lasting(refusal)),
+            407 => bail!(PermanentError(refusal + LOGIN_HINT)),
+            403 | 405 => bail!(PermanentError(refusal)),
             _ => bail!(refusal),
         }
     }

@@ -25,7 +25,7 @@ use wiber_protocol::{
 
 use super::{JobHandle, requests::line_of};
 use crate::{
-    Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::Use, link::ENDED,
+    Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::ConnectionPurpose, link::ENDED,
     reasons::Reasons, wire::Wire,
 };
 
@@ -39,7 +39,7 @@ type Ended = Result<Option<Box<JobRecord>>, WorkError>;
 
 /// What a waiter needs of the job's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum WantedDetails {
     Record,
     State,
 }
@@ -72,12 +72,12 @@ struct Table {
 struct Wait {
     queue: String,
     line: Bytes,
-    wanted: Wanted,
+    wanted: WantedDetails,
     caller: oneshot::Sender<Ended>,
 }
 
 impl Waits {
-    pub(super) async fn wait(&self, handle: &JobHandle, wanted: Wanted) -> Ended {
+    pub(super) async fn wait(&self, handle: &JobHandle, wanted: WantedDetails) -> Ended {
         let (caller, ended) = oneshot::channel();
         let _registered = {
             let mut table = self.shared.table();
@@ -139,7 +139,7 @@ impl Shared {
         let Some(wait) = self.table().open.remove(&tag) else {
             return;
         };
-        if let (Wanted::State, Ok(Some(record))) = (wait.wanted, &mut ended) {
+        if let (WantedDetails::State, Ok(Some(record))) = (wait.wanted, &mut ended) {
             let whole = std::mem::take(&mut **record);
             (record.id, record.serial, record.state) = (whole.id, whole.serial, whole.state);
         }
@@ -215,7 +215,7 @@ impl Task {
     /// Uses one node until it fails or no wait is left. Reads of `queue` show whether the node is current.
     async fn serve(&mut self, node: usize, queue: &str) -> Result<(), ConnectionError> {
         let client = Arc::clone(&self.client);
-        let mut wire = Wire::connect(&client, &client.nodes.get(node), Use::Reads).await?;
+        let mut wire = Wire::connect(&client, &client.nodes.get(node), ConnectionPurpose::Reads).await?;
         let mut behind = pin!(client.await_newer_node(node, queue, None, false));
         let mut unanswered = VecDeque::new();
         loop {

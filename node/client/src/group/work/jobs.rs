@@ -15,7 +15,7 @@ use super::{Group, WorkError};
 use crate::{
     Client, ReadError,
     attempts::{Outcome, Repeat},
-    dialer::Use,
+    dialer::ConnectionPurpose,
     link::{Answer, Link},
     reasons::Reason,
 };
@@ -71,7 +71,7 @@ impl Group {
             let link = Link::open_patient(
                 &inner.nodes.get(at).spec,
                 &inner.dialer,
-                Use::Changes,
+                ConnectionPurpose::Changes,
                 self.deadline,
             );
             match timeout_at(until, link.ask(command.clone(), None)).await {

@@ -10,7 +10,7 @@ use crate::{PublishError, Refusal};
 
 /// Why a finish has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(super) enum FinishFailure {
     /// A topic or a limit is full, or a right is missing. The next job would fare no better.
     NoRoom,
     /// The disks are full, or no node answers.
@@ -24,7 +24,7 @@ pub(super) enum Obstacle {
     OfJob,
 }
 
-impl Obstacle {
+impl FinishFailure {
     /// Returns `None` if the job is no longer this worker's.
     pub(super) fn of(error: &WorkError) -> Option<Self> {
         Some(match error {
@@ -70,10 +70,10 @@ mod tests {
     #[test]
     fn only_a_right_that_every_job_needs_is_waited_for() {
         let of = |topic| {
-            Obstacle::of_text(&format!(
+            FinishFailure::of_text(&format!(
                 "ERR forbidden: the user w lacks the right publish for {topic}"
             ))
         };
-        assert!(of("shouted") == Obstacle::NoRoom && of("results.words") == Obstacle::Hopeless);
+        assert!(of("shouted") == FinishFailure::NoRoom && of("results.words") == FinishFailure::Hopeless);
     }
 }

@@ -15,13 +15,13 @@ use super::{Group, WorkError, millis};
 use crate::{
     attempts::{Outcome, Repeat},
     connection_error::ConnectionError,
-    dialer::Use,
+    dialer::ConnectionPurpose,
     reasons::Reason,
-    wire::{Intake, SHARED_KEEPALIVES, Wire},
+    wire::{InputMeter, SHARED_KEEPALIVES, Wire},
 };
 
 /// The connection that has answered a request, and its node.
-struct Used {
+struct UsedConnection {
     node: usize,
     wire: Box<Wire>,
     /// Whether an earlier attempt may have taken effect.
@@ -87,7 +87,7 @@ impl Group {
     }
 
     /// Waits for the answer to a pull. Returns `None` if the node refuses, fails or falls behind.
-    async fn wait_long(&self, used: &mut Used, request: WorkRequest) -> Option<Vec<RecordDetails>> {
+    async fn wait_long(&self, used: &mut UsedConnection, request: WorkRequest) -> Option<Vec<RecordDetails>> {
         let command = self.command(&self.name, request);
         let behind = self
             .client
@@ -97,7 +97,7 @@ impl Group {
         WorkReply::parse(&line).map(|_| records)
     }
 
-    fn keep(&self, used: Used) {
+    fn keep(&self, used: UsedConnection) {
         self.client.inner.nodes.get(used.node).spare.keep(used.wire);
     }
 
@@ -187,7 +187,7 @@ impl Group {
         &self,
         group: &str,
         request: impl Fn(bool) -> WorkRequest,
-    ) -> Result<(Vec<RecordDetails>, WorkReply, Used), WorkError> {
+    ) -> Result<(Vec<RecordDetails>, WorkReply, UsedConnection), WorkError> {
         // The records of a lost pull come again, so that attempt does not matter.
         let is_pull = matches!(request(true), WorkRequest::Pull { .. });
         let (inner, command) = (&self.client.inner, &|is_shared| {
@@ -202,7 +202,7 @@ impl Group {
             // A connection that has ended while it was idle looks like a lost attempt.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
-                None => match Wire::connect(inner, &node, Use::Changes).await {
+                None => match Wire::connect(inner, &node, ConnectionPurpose::Changes).await {
                     Ok(wire) => wire.into(),
                     Err(reason) => {
                         return Outcome::NotDone {
@@ -229,7 +229,7 @@ impl Group {
             Outcome::Done(Ok((
                 records,
                 reply,
-                Used {
+                UsedConnection {
                     node: at,
                     wire,
                     was_repeated: may_be_done,
@@ -247,7 +247,7 @@ impl Group {
         command: &Command<'_>,
         give_up: impl Future,
     ) -> Result<(Vec<RecordDetails>, String), ConnectionError> {
-        wire.intake = self.client.meter.as_ref().map(Intake::for_answer);
+        wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
         let mut introduces = false;
         if wire.puller != self.client.worker
             && let Some(worker) = &self.client.worker
@@ -268,7 +268,7 @@ impl Group {
             let line = String::from_utf8_lossy(&line);
             // An older node refuses the name. Any other cause of a refusal also fails the command behind it.
             if std::mem::take(&mut introduces) {
-                wire.intake = self.client.meter.as_ref().map(Intake::for_answer);
+                wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;
             }
             if !line.starts_with("RECORD ") {

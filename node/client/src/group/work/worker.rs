@@ -19,9 +19,9 @@ use super::{Group, GroupSetup, WorkError, millis};
 use crate::{
     Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
     group::{
-        holding::Holding,
+        holding::HoldState,
         member::WorkerTerms,
-        pulse::{Moment, Pulse},
+        pulse::{Moment, PauseMeter},
     },
 };
 
@@ -192,7 +192,7 @@ impl Worker {
             (&self.group, GroupOptions::new().max_in_flight(self.parallel));
         let holding = self
             .holds
-            .then(|| Holding::new(topic, name, millis(self.max_run).min(MAX_DELAY_MS)));
+            .then(|| HoldState::new(topic, name, millis(self.max_run).min(MAX_DELAY_MS)));
         let terms = WorkerTerms {
             drain: drain.clone(),
             holding: holding.clone(),
@@ -200,7 +200,7 @@ impl Worker {
         let mut member = client.join_as(topic, name, options, Some(terms))?;
         // After a lost connection, the new node does not count the jobs that still run.
         let (handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
-        let (mut jobs, mut pulse) = (FuturesUnordered::new(), Pulse::new());
+        let (mut jobs, mut pulse) = (FuturesUnordered::new(), PauseMeter::new());
         loop {
             let event = tokio::select! {
                 biased;
@@ -223,7 +223,7 @@ impl Worker {
                 Detailed::Record(job) => {
                     let pause = holding
                         .iter()
-                        .map(Holding::pause)
+                        .map(HoldState::pause)
                         .fold(pulse.beat(), Duration::max);
                     let arrival = (Moment::now(), pause);
                     let lease = handle.lease(&job);

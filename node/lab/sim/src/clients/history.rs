@@ -9,7 +9,7 @@ use wiber_protocol::line::Reply;
 use super::{Clients, TIMEOUT, TOPICS, Wire};
 use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
 
-pub(super) struct Historian {
+pub(super) struct HistoryReader {
     clients: Clients,
     name: String,
     dice: Dice,
@@ -19,8 +19,8 @@ pub(super) struct Historian {
 type Bounds = (u64, u64);
 
 impl Clients {
-    pub(super) fn historian(&self) -> Historian {
-        Historian {
+    pub(super) fn historian(&self) -> HistoryReader {
+        HistoryReader {
             clients: self.clone(),
             name: "hist".to_owned(),
             dice: self.dice("historian", 0),
@@ -39,7 +39,7 @@ impl Clients {
     }
 }
 
-impl Historian {
+impl HistoryReader {
     pub(super) async fn run(self) {
         while !self.clients.is_winding_down() {
             tokio::time::sleep(self.dice.pause(5, 400)).await;

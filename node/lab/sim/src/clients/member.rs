@@ -30,13 +30,13 @@ pub(super) struct Member {
 
 /// A command that the node has not answered yet, with the offset of its record.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum OpenCommand {
     Ack(u64),
     Nack(u64),
 }
 
 /// The node to which the member connects next.
-enum Next {
+enum NextNode {
     Anywhere,
     /// The index of the leader, as another node reported it.
     To(usize),
@@ -90,28 +90,28 @@ impl Clients {
 
 impl Member {
     pub(super) async fn run(self) {
-        let mut next = Next::Anywhere;
+        let mut next = NextNode::Anywhere;
         loop {
             tokio::time::sleep(self.dice.pause(1, 100)).await;
             let host = match next {
-                Next::To(host) => host,
-                Next::Anywhere => self.dice.index(self.clients.cluster.hosts.len()),
+                NextNode::To(host) => host,
+                NextNode::Anywhere => self.dice.index(self.clients.cluster.hosts.len()),
             };
             next = match self.clients.connect_to(host) {
-                Some(wire) => self.take_part(wire).await.unwrap_or(Next::Anywhere),
-                None => Next::Anywhere,
+                Some(wire) => self.take_part(wire).await.unwrap_or(NextNode::Anywhere),
+                None => NextNode::Anywhere,
             };
         }
     }
 
-    async fn take_part(&self, mut wire: Wire) -> Option<Next> {
+    async fn take_part(&self, mut wire: Wire) -> Option<NextNode> {
         let world = &self.clients.cluster.world;
         wire.send(&self.join).await?;
         let first = wire.line(TIMEOUT).await?;
         say!(world, self.name, "{} join {}: {first}", wire.node, self.group);
         match Reply::parse(&first) {
             Some(Reply::Joined { topic, group }) if topic == self.topic && group == self.group => {}
-            Some(Reply::Redirect { host, .. }) => return self.host(host).map(Next::To),
+            Some(Reply::Redirect { host, .. }) => return self.host(host).map(NextNode::To),
             Some(Reply::NotLeader | Reply::Unavailable { .. } | Reply::TimeoutWaitingCommit) => return None,
             _ => {
                 world.fail(format!("{} answered a joining member with: {first}", wire.node));
@@ -160,7 +160,7 @@ impl Member {
 
     /// Checks a delivered record, and then acknowledges, nacks or ignores it. Returns `None` if the member must
     /// disconnect.
-    async fn take(&self, line: &str, wire: &mut Wire, asked: &mut VecDeque<Asked>) -> Option<()> {
+    async fn take(&self, line: &str, wire: &mut Wire, asked: &mut VecDeque<OpenCommand>) -> Option<()> {
         let world = &self.clients.cluster.world;
         let (shown, group, delivery) = match Shown::handed_out(line) {
             Ok(handed_out) => handed_out,
@@ -209,13 +209,13 @@ impl Member {
             0..60 => {
                 wire.send(&format!("ACK {} {} {offset}", self.topic, self.group))
                     .await?;
-                asked.push_back(Asked::Ack(offset));
+                asked.push_back(OpenCommand::Ack(offset));
             }
             60..70 => self.acknowledge_elsewhere(offset),
             70..84 => {
                 wire.send(&format!("NACK {} {} {offset}", self.topic, self.group))
                     .await?;
-                asked.push_back(Asked::Nack(offset));
+                asked.push_back(OpenCommand::Nack(offset));
             }
             84..98 => world.count(Count::GroupForgotten),
             _ => {
@@ -257,27 +257,27 @@ impl Member {
         });
     }
 
-    fn answered(&self, asked: Asked, reply: Reply<'_>, node: &str) {
+    fn answered(&self, asked: OpenCommand, reply: Reply<'_>, node: &str) {
         let world = &self.clients.cluster.world;
         let (topic, group) = (self.topic, self.group.as_str());
         match (asked, reply) {
-            (Asked::Ack(offset), reply) if reply == (Reply::Acked { topic, group, offset }) => {
+            (OpenCommand::Ack(offset), reply) if reply == (Reply::Acked { topic, group, offset }) => {
                 world.oracle().group_acked(topic, group, offset);
             }
-            (Asked::Nack(offset), reply) if reply == (Reply::Nacked { topic, group, offset }) => {
+            (OpenCommand::Nack(offset), reply) if reply == (Reply::Nacked { topic, group, offset }) => {
                 world.count(Count::GroupNacked);
             }
             // The nack came too late: for example, the record was acknowledged on another connection, the
             // acknowledgement timeout has passed, or the group was moved or deleted.
-            (Asked::Nack(offset), reply) if reply == (Reply::NotDelivered { offset }) => {}
+            (OpenCommand::Nack(offset), reply) if reply == (Reply::NotDelivered { offset }) => {}
             (
-                Asked::Ack(_),
+                OpenCommand::Ack(_),
                 Reply::NotLeader
                 | Reply::TimeoutWaitingCommit
                 | Reply::Redirect { .. }
                 | Reply::Unavailable { .. },
             ) => {}
-            (Asked::Ack(_), Reply::NotDelivered { .. } | Reply::NoSuchGroup { .. }) if self.is_moved => {}
+            (OpenCommand::Ack(_), Reply::NotDelivered { .. } | Reply::NoSuchGroup { .. }) if self.is_moved => {}
             _ => world.fail(format!(
                 "{node} answered {asked:?} in {group} of {topic} with {reply:?}"
             )),

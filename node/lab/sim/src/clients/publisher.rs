@@ -10,7 +10,7 @@ use crate::{
     count::Count,
     dice::Dice,
     say,
-    world::oracle::{Headers, Ids, Publish, Told},
+    world::oracle::{Headers, Ids, Publish, AckedPosition},
 };
 
 /// Maximum number of records that the client sends at once.
@@ -51,7 +51,7 @@ enum Verb {
 
 enum PublishResult {
     Acknowledged {
-        told: Told,
+        told: AckedPosition,
         first_time: bool,
     },
     /// This attempt stored nothing, and the client does not retry.
@@ -266,13 +266,13 @@ impl Publisher {
                 id,
                 offset,
                 logical_time,
-            }) if !pending.has_id || id == pending.key => acknowledged(Told { offset, logical_time }, true),
+            }) if !pending.has_id || id == pending.key => acknowledged(AckedPosition { offset, logical_time }, true),
             Some(Reply::Redirected { id }) if !pending.has_id || id == pending.key => {
-                acknowledged(Told::default(), true)
+                acknowledged(AckedPosition::default(), true)
             }
             Some(Reply::Duplicate { id, offset }) if id == pending.key => {
                 self.clients.cluster.world.count(Count::Duplicate);
-                let told = Told {
+                let told = AckedPosition {
                     offset,
                     logical_time: None,
                 };
@@ -309,7 +309,7 @@ impl Publisher {
         }
     }
 
-    async fn acknowledged(&mut self, pending: Pending, told: Told) {
+    async fn acknowledged(&mut self, pending: Pending, told: AckedPosition) {
         let world = &self.clients.cluster.world;
         world.oracle().acknowledged(world, &pending.key, told, &self.name);
         if pending.has_id && self.dice.permille(40) {

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use wiber_client::{JobStatus, Read, ReadFrom};
 use wiber_protocol::jobs::HEADER_RESULT_ERROR;
 
-use super::{QUEUE, Results, Scenario, Shift, has_records, insist};
+use super::{QUEUE, Results, Scenario, WorkerRun, has_records, insist};
 use crate::say;
 
 impl Scenario<'_> {
     /// Checks the results of jobs that came by `ENQUEUE`.
-    pub(super) async fn check_records(&self, shift: &Shift) -> Result<(), String> {
+    pub(super) async fn check_records(&self, shift: &WorkerRun) -> Result<(), String> {
         for id in (1..=self.jobs.get())
             .rev()
             .take(100)
@@ -35,7 +35,7 @@ impl Scenario<'_> {
     }
 
     /// Checks the results in the topic where released producers expect them.
-    pub(super) async fn check_results(&self, done: u64, shift: &Shift) -> Result<(), String> {
+    pub(super) async fn check_results(&self, done: u64, shift: &WorkerRun) -> Result<(), String> {
         if self.results == Results::None {
             return Ok(());
         }

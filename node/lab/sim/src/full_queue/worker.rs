@@ -46,7 +46,7 @@ impl Results {
 }
 
 #[derive(Clone, Copy)]
-enum Fate {
+enum PlannedOutcome {
     Done,
     Fails,
     Rejected,
@@ -55,7 +55,7 @@ enum Fate {
     Slow,
 }
 
-pub(super) struct Shift {
+pub(super) struct WorkerRun {
     client: Client,
     dice: Dice,
     results: Results,
@@ -67,7 +67,7 @@ pub(super) struct Shift {
     succeeded: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Shift {
+impl WorkerRun {
     pub(super) fn new(cluster: &Cluster, results: Results) -> Self {
         Self {
             client: Clients::idle(cluster, 0).library_client("fullq", 1),
@@ -92,20 +92,20 @@ impl Shift {
             .collect()
     }
 
-    fn fate(&self, job: &RecordDetails) -> Fate {
+    fn fate(&self, job: &RecordDetails) -> PlannedOutcome {
         self.deferred.lock().remove(&job.offset);
         let fate = match job.offset % 40 {
-            _ if !self.seen.lock().insert(job.offset) => Fate::Done,
-            1 | 3 | 17 => Fate::Fails,
-            4 | 30 => Fate::Rejected,
-            5 => Fate::Slow,
+            _ if !self.seen.lock().insert(job.offset) => PlannedOutcome::Done,
+            1 | 3 | 17 => PlannedOutcome::Fails,
+            4 | 30 => PlannedOutcome::Rejected,
+            5 => PlannedOutcome::Slow,
             6 => {
                 self.deferred.lock().insert(job.offset);
-                Fate::Deferred
+                PlannedOutcome::Deferred
             }
-            _ => Fate::Done,
+            _ => PlannedOutcome::Done,
         };
-        if matches!(fate, Fate::Done) {
+        if matches!(fate, PlannedOutcome::Done) {
             self.succeeded.lock().insert(job.id.clone(), Instant::now());
         }
         fate
@@ -126,11 +126,11 @@ impl Shift {
             let (fate, value) = (self.fate(&job), self.value(&job));
             async move {
                 match fate {
-                    Fate::Done => {}
-                    Fate::Slow => sleep(SLOW).await,
-                    Fate::Fails => return Err(JobError::retry("not now")),
-                    Fate::Rejected => return Err(JobError::reject("never")),
-                    Fate::Deferred => return Err(JobError::defer(NEVER)),
+                    PlannedOutcome::Done => {}
+                    PlannedOutcome::Slow => sleep(SLOW).await,
+                    PlannedOutcome::Fails => return Err(JobError::retry("not now")),
+                    PlannedOutcome::Rejected => return Err(JobError::reject("never")),
+                    PlannedOutcome::Deferred => return Err(JobError::defer(NEVER)),
                 }
                 Ok(value)
             }
@@ -149,14 +149,14 @@ impl Shift {
             let receipt = job.receipt.as_deref().unwrap_or_default();
             let result = Publish::result_of(&job).map(|result| result.body(self.value(&job)));
             drop(match self.fate(&job) {
-                Fate::Done if result.is_some() && job.offset.is_multiple_of(2) => {
+                PlannedOutcome::Done if result.is_some() && job.offset.is_multiple_of(2) => {
                     let value = JobValue::new(self.value(&job));
                     Box::pin(group.done(receipt, &value, &[], result.as_ref()))
                         .await
                         .map(drop)
                 }
-                Fate::Done => group.finish(receipt, result.as_slice()).await.map(drop),
-                Fate::Fails => {
+                PlannedOutcome::Done => group.finish(receipt, result.as_slice()).await.map(drop),
+                PlannedOutcome::Fails => {
                     group
                         .fail(
                             receipt,
@@ -164,9 +164,9 @@ impl Shift {
                         )
                         .await
                 }
-                Fate::Rejected => group.reject(receipt, Some("never")).await,
-                Fate::Deferred => group.defer(receipt, NEVER, DeferScope::Job).await,
-                Fate::Slow => Ok(()),
+                PlannedOutcome::Rejected => group.reject(receipt, Some("never")).await,
+                PlannedOutcome::Deferred => group.defer(receipt, NEVER, DeferScope::Job).await,
+                PlannedOutcome::Slow => Ok(()),
             });
         }
     }

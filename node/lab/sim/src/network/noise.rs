@@ -43,14 +43,14 @@ impl Default for Noise {
 
 /// Whether the simulated network may lose a frame, repeat it, or let a later frame overtake it.
 #[derive(Clone, Copy)]
-struct Stands {
+struct ToleratedNoise {
     loss: bool,
     repetition: bool,
     overtaking: bool,
 }
 
-fn stands(body: &Body) -> Stands {
-    let all = |yes| Stands {
+fn stands(body: &Body) -> ToleratedNoise {
+    let all = |yes| ToleratedNoise {
         loss: yes,
         repetition: yes,
         overtaking: yes,
@@ -66,13 +66,13 @@ fn stands(body: &Body) -> Stands {
             | RpcKind::Hello
             | RpcKind::History => all(true),
             // Appends must arrive in order. Otherwise, the Raft engine would believe that entries are lost.
-            RpcKind::Append => Stands {
+            RpcKind::Append => ToleratedNoise {
                 loss: true,
                 repetition: true,
                 overtaking: false,
             },
             // Each part of a snapshot continues the previous part, so the parts must not be repeated or reordered.
-            RpcKind::Snapshot | RpcKind::Transfer => Stands {
+            RpcKind::Snapshot | RpcKind::Transfer => ToleratedNoise {
                 loss: true,
                 repetition: false,
                 overtaking: false,
@@ -83,7 +83,7 @@ fn stands(body: &Body) -> Stands {
         },
         // Answers may be repeated or reordered, because each contains the id of its request. They may also be lost,
         // except for the answer to forwarded records. A refusal has no kind, so it may be such an answer.
-        Body::Response(response) => Stands {
+        Body::Response(response) => ToleratedNoise {
             loss: !matches!(response.kind(), Some(RpcKind::Forward) | None),
             repetition: true,
             overtaking: true,

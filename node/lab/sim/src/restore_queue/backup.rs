@@ -9,7 +9,7 @@ use wiber_protocol::{
     restore::Begun,
     rpc::PublishOutcome,
 };
-use wiber_state::{Address, Carrier, Change, Export, Snapshot, State, StateLimits};
+use wiber_state::{Address, RestoreIo, Change, Export, Snapshot, State, StateLimits};
 
 use super::{Checked, QUEUE};
 use crate::cluster::Cluster;
@@ -21,7 +21,7 @@ pub(super) struct Backup {
 
 struct Collector<'a>(&'a Backup, Vec<Vec<Record>>);
 
-impl Carrier for Collector<'_> {
+impl RestoreIo for Collector<'_> {
     type Error = String;
 
     fn load(&mut self, topic: &str, address: Address) -> Checked<Record> {

@@ -22,7 +22,7 @@ const NEVER_MS: u64 = 3_600_000;
 const QUIET: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum PlannedState {
     Done,
     Dead,
     Retrying,
@@ -39,7 +39,7 @@ enum Fate {
 /// The jobs by their ids.
 #[derive(Default)]
 pub(super) struct Jobs {
-    fates: BTreeMap<String, Fate>,
+    fates: BTreeMap<String, PlannedState>,
     children: BTreeMap<String, Vec<String>>,
 }
 
@@ -74,15 +74,15 @@ impl Jobs {
                 .priority(dice.pick(&[0, priority]))
         };
         let delivered = [
-            Fate::Done,
-            Fate::Dead,
-            Fate::Retrying,
-            Fate::Running,
-            Fate::Parent,
+            PlannedState::Done,
+            PlannedState::Dead,
+            PlannedState::Retrying,
+            PlannedState::Running,
+            PlannedState::Parent,
         ];
         for (key, fate) in (0..count).zip(delivered.into_iter().cycle()) {
             Box::pin(client.enqueue(QUEUE, job(key))).await?;
-            let size = if fate == Fate::Parent {
+            let size = if fate == PlannedState::Parent {
                 dice.pick(&[1, 2, 9])
             } else {
                 0
@@ -90,23 +90,23 @@ impl Jobs {
             let parent = Box::pin(jobs.answer_next(&client, fate, size)).await?;
             for position in 0..size {
                 let fate = if position % 2 == 0 {
-                    Fate::Retrying
+                    PlannedState::Retrying
                 } else {
-                    Fate::Done
+                    PlannedState::Done
                 };
                 let child = Box::pin(jobs.answer_next(&client, fate, 0)).await?;
                 jobs.children.entry(parent.clone()).or_default().push(child);
             }
         }
         // These have the same keys, so some wait for locks.
-        let undelivered = [Fate::Waiting, Fate::Cancelled, Fate::Delayed, Fate::Withdrawn];
+        let undelivered = [PlannedState::Waiting, PlannedState::Cancelled, PlannedState::Delayed, PlannedState::Withdrawn];
         for (key, fate) in (0..count).zip(undelivered.into_iter().cycle()) {
             let mut job = job(key);
-            if matches!(fate, Fate::Delayed | Fate::Withdrawn) {
+            if matches!(fate, PlannedState::Delayed | PlannedState::Withdrawn) {
                 job = job.delay(Duration::from_millis(NEVER_MS));
             }
             let job = Box::pin(client.enqueue(QUEUE, job)).await?;
-            if matches!(fate, Fate::Cancelled | Fate::Withdrawn) {
+            if matches!(fate, PlannedState::Cancelled | PlannedState::Withdrawn) {
                 job.cancel().await?;
             }
             jobs.fates.insert(job.id().to_owned(), fate);
@@ -117,7 +117,7 @@ impl Jobs {
     }
 
     /// Pulls a job, gives it its fate, and returns its id.
-    async fn answer_next(&mut self, client: &Client, fate: Fate, children: usize) -> anyhow::Result<String> {
+    async fn answer_next(&mut self, client: &Client, fate: PlannedState, children: usize) -> anyhow::Result<String> {
         let group = client.group(QUEUE, QUEUE_GROUP);
         let job = group.pull(1, QUIET).await?.pop().context("no job is delivered")?;
         let (receipt, failure) = (
@@ -125,12 +125,12 @@ impl Jobs {
             JobFailure::new("bounced"),
         );
         match fate {
-            Fate::Done => {
+            PlannedState::Done => {
                 _ = Box::pin(group.done(receipt, &JobValue::new(job.id.clone()), &[], None)).await?;
             }
-            Fate::Dead => group.fail(receipt, &failure.reject()).await?,
-            Fate::Retrying => group.fail(receipt, &failure).await?,
-            Fate::Parent => {
+            PlannedState::Dead => group.fail(receipt, &failure.reject()).await?,
+            PlannedState::Retrying => group.fail(receipt, &failure).await?,
+            PlannedState::Parent => {
                 let piece = Piece {
                     from: 0,
                     has_more: false,
@@ -149,7 +149,7 @@ impl Jobs {
     pub(super) async fn work_off(&self, cluster: &Cluster, queue: &str) -> anyhow::Result<()> {
         let client = client(cluster, 1)?;
         let group = client.group(queue, QUEUE_GROUP);
-        let with = |fates: &[Fate]| -> BTreeSet<_> {
+        let with = |fates: &[PlannedState]| -> BTreeSet<_> {
             self.fates
                 .keys()
                 .filter(|id| fates.contains(&self.fates[*id]))
@@ -180,11 +180,11 @@ impl Jobs {
         };
         work(BTreeSet::new()).await?;
         group.resume().await?;
-        work(with(&[Fate::Waiting, Fate::Running])).await?;
-        for id in with(&[Fate::Retrying, Fate::Delayed]) {
+        work(with(&[PlannedState::Waiting, PlannedState::Running])).await?;
+        for id in with(&[PlannedState::Retrying, PlannedState::Delayed]) {
             client.job(queue, &id).retry().await?;
         }
-        let left = work(with(&[Fate::Retrying, Fate::Delayed, Fate::Parent])).await?;
+        let left = work(with(&[PlannedState::Retrying, PlannedState::Delayed, PlannedState::Parent])).await?;
         ensure!(left.is_empty(), "these undone jobs never run: {left:?}");
         Ok(())
     }

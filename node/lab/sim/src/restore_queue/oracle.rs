@@ -23,12 +23,12 @@ pub(super) struct Oracle<'a> {
     dice: Dice,
     /// The record that each job must have after the restore.
     expected: BTreeMap<String, Value>,
-    without_restore: Remains,
+    without_restore: RestoreLeftovers,
 }
 
 /// All that a restore can leave on a node. The last three count the whole cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Remains {
+struct RestoreLeftovers {
     restores: usize,
     has_topics: bool,
     has_group: bool,
@@ -38,7 +38,7 @@ struct Remains {
     steps: [u64; 3],
 }
 
-impl Remains {
+impl RestoreLeftovers {
     fn of(host: &Host, name: &str) -> Option<Self> {
         let replica = host.replica()?;
         let state = replica.state();
@@ -93,7 +93,7 @@ impl<'a> Oracle<'a> {
             dice: Dice::new(cluster.world.seed(), "restore oracle", 0),
             expected: BTreeMap::new(),
             // Under the same name, the first restore replaces the original.
-            without_restore: Remains::of(&cluster.hosts[0], name)
+            without_restore: RestoreLeftovers::of(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
         };
@@ -198,10 +198,10 @@ impl<'a> Oracle<'a> {
             self.cluster
                 .hosts
                 .iter()
-                .filter_map(|host| Remains::of(host, self.name))
+                .filter_map(|host| RestoreLeftovers::of(host, self.name))
         };
         // A full disk makes the ended jobs of other queues go early, with their results. So these may have become fewer.
-        let with_early_jobs = |found: Remains| Remains {
+        let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)
             } else {

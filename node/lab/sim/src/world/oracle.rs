@@ -30,7 +30,7 @@ use wiber_protocol::{
 };
 
 use self::{
-    groups::Book,
+    groups::GroupOracle,
     log::{CommittedLog, Stored},
     short::Histories,
     topics::Requests,
@@ -45,8 +45,8 @@ pub use self::{
 };
 pub(crate) use self::{
     nats::{Delivered, StreamMessage},
-    steps::{Need, Report, Sight},
-    tasks::{Asked, Seen},
+    steps::{AwaitedInput, Report, JobInLog},
+    tasks::{RequestKind, SeenAttempt},
 };
 use crate::{count::Count, world::World};
 
@@ -99,7 +99,7 @@ impl Headers {
 
 /// What an acknowledgement reported about a record: its offset and its Lamport time. Either may be missing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Told {
+pub struct AckedPosition {
     pub offset: Option<u64>,
     pub logical_time: Option<u64>,
 }
@@ -112,7 +112,7 @@ pub struct Oracle(Mutex<Inner>);
 struct Inner {
     log: CommittedLog,
     /// All publishes, by the first word of their body.
-    publishes: BTreeMap<String, Known>,
+    publishes: BTreeMap<String, KnownPublish>,
     /// For each topic, the highest offset that a client knows from an acknowledgement or a strong read.
     floors: BTreeMap<String, u64>,
     leaders: BTreeMap<u64, RaftId>,
@@ -124,11 +124,11 @@ struct Inner {
     /// topic and the last deleted offset.
     open_drops: Vec<(String, String, u64)>,
     /// Checks of pattern subscriptions that wait until the oracle has read more of the log.
-    open_steps: Vec<matching::Step>,
+    open_steps: Vec<matching::ConsecutiveRecords>,
     /// Acknowledged records that the oracle still has to find in the log: the first word of the body, and the client.
     unlocated: Vec<(String, String)>,
     histories: Histories,
-    book: Book,
+    book: GroupOracle,
     /// See `groups/engine.rs`.
     reference: wiber_state::State,
     requests: Requests,
@@ -137,7 +137,7 @@ struct Inner {
     schedules: schedules::Schedules,
     revocations: revocations::Revocations,
     tasks: tasks::Tasks,
-    steps: steps::Steps,
+    steps: steps::StepOracle,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,
@@ -145,7 +145,7 @@ struct Inner {
 }
 
 #[derive(Debug)]
-struct Known {
+struct KnownPublish {
     publish: Publish,
     /// The highest offset of the topic that any client knew when this record was first sent. The record's own offset
     /// must be higher.
@@ -160,7 +160,7 @@ struct Known {
     refused: bool,
 }
 
-impl Known {
+impl KnownPublish {
     fn key(&self) -> &str {
         key_of(&self.publish.body)
     }
@@ -201,7 +201,7 @@ impl Oracle {
     pub fn asks(&self, world: &World, publish: Publish) {
         let mut inner = self.0.lock();
         let floor = inner.floors.get(&publish.topic).copied().unwrap_or(0);
-        let known = Known {
+        let known = KnownPublish {
             floor,
             asked_us: world.now_us(),
             offset: None,
@@ -218,7 +218,7 @@ impl Oracle {
     }
 
     /// Checks the acknowledgement of the message whose body begins with the word `key`.
-    pub fn acknowledged(&self, world: &World, key: &str, told: Told, who: &str) {
+    pub fn acknowledged(&self, world: &World, key: &str, told: AckedPosition, who: &str) {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
         let Some(known) = inner.publishes.get_mut(key) else {
@@ -401,7 +401,7 @@ impl Oracle {
                 "{who} was told that offset {offset} of {topic} is deleted, but it is not"
             ));
         }
-        let lost = |known: &&Known| known.acknowledged && known.offset.is_none();
+        let lost = |known: &&KnownPublish| known.acknowledged && known.offset.is_none();
         if let Some(known) = inner.publishes.values().find(lost) {
             world.fail(format!(
                 "an acknowledged record is lost: {} in {}",

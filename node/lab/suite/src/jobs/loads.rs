@@ -40,13 +40,13 @@ enum Role {
 
 /// The job of a [`Role::Stepper`].
 #[derive(Default)]
-struct Steps {
+struct JobWithSteps {
     receipt: String,
     unsent: u64,
     is_waiting: bool,
 }
 
-impl Steps {
+impl JobWithSteps {
     /// Sends the next step, once the previous one has its answer. The acknowledgement follows the last step at once.
     fn go_on(&mut self, queue: &str, line: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
         self.is_waiting &= !line.starts_with(STORED.as_bytes());
@@ -204,7 +204,7 @@ impl Load<'_> {
             Role::Stepper => write!(out, "WORKER bench --steps\n{}", self.join(1))?,
             Role::Puller => writeln!(out, "PULL {queue} workers --wait 20000")?,
         }
-        let mut steps = Steps::default();
+        let mut steps = JobWithSteps::default();
         let receipts = memmem::Finder::new(r#""receipt":""#);
         loop {
             socket.write_all(&out).await?;

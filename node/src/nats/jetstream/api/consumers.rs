@@ -11,7 +11,7 @@ use wiber_broker::{
     streams::Action,
 };
 
-use super::{Answered, Api, page, with_versions};
+use super::{ApiResult, Api, page, with_versions};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -73,7 +73,7 @@ impl CreateRequest {
 }
 
 impl Api<'_> {
-    pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> Answered {
+    pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> ApiResult {
         let parsed = CreateRequest::parse(self.body, stream, name, filter);
         let request =
             parsed.map_err(|error| self.streams.readable(stream).map_or_else(Into::into, |_| error))?;
@@ -84,12 +84,12 @@ impl Api<'_> {
         self.consumer_info(stream, &defined.await?).await
     }
 
-    pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Answered {
+    pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> ApiResult {
         self.streams.delete_consumer(stream, name).await?;
         Ok(json!({ "success": true }))
     }
 
-    pub(super) async fn pause(&self, stream: &str, name: &str) -> Answered {
+    pub(super) async fn pause(&self, stream: &str, name: &str) -> ApiResult {
         let PauseRequest { pause_until } = config::parse(self.body)?;
         let config = self.streams.pause_consumer(stream, name, pause_until).await?;
         let until = (config.pause_until.clone()).map_or_else(|| time_text(None), String::from);
@@ -98,7 +98,7 @@ impl Api<'_> {
         Ok(answer)
     }
 
-    pub(super) async fn reset(&self, stream: &str, name: &str) -> Answered {
+    pub(super) async fn reset(&self, stream: &str, name: &str) -> ApiResult {
         let ResetRequest { seq } = config::parse(self.body)?;
         let offset = self.streams.reset_consumer(stream, name, seq).await?;
         let mut info = self.consumer_info(stream, name).await?;
@@ -106,7 +106,7 @@ impl Api<'_> {
         Ok(info)
     }
 
-    pub(super) async fn consumer_info(&self, stream: &str, name: &str) -> Answered {
+    pub(super) async fn consumer_info(&self, stream: &str, name: &str) -> ApiResult {
         let info = self.streams.visible(stream)?.consumer_info(name).await?;
         let [delivered, ack_floor] =
             [info.delivered, info.ack_floor].map(|((deliveries, offset), time_us)| {
@@ -149,7 +149,7 @@ impl Api<'_> {
         }
     }
 
-    pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> Answered {
+    pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> ApiResult {
         let opened = self.streams.visible(stream)?;
         let ListRequest { offset } = config::parse(self.body)?;
         let names = opened.consumer_names()?;

@@ -6,14 +6,14 @@ use wiber_broker::{
     jetstream::{
         config,
         error::{ApiError, require},
-        headers::{self, Added},
+        headers::{self, AddedHeaders},
         times::time_text,
     },
     streams::{GetRequest, Progress},
 };
 use wiber_protocol::record::Record;
 
-use super::{Answered, Api};
+use super::{ApiResult, Api};
 
 /// Why a direct request gets no message.
 pub(super) enum NotSent {
@@ -32,7 +32,7 @@ impl<E: Into<ApiError>> From<E> for NotSent {
 }
 
 impl Api<'_> {
-    pub(super) async fn get_message(&self, stream: &str) -> Answered {
+    pub(super) async fn get_message(&self, stream: &str) -> ApiResult {
         let stream = self.streams.visible(stream)?;
         let request: GetRequest = config::parse(self.body)?;
         let is_single = !request.is_batch() && request.max_bytes == 0;
@@ -67,7 +67,7 @@ impl Api<'_> {
         request.last_by_subj.push_str(subject);
         require(!request.is_empty(), (408, 0), "Empty Request")?;
         require(!is_twice && !request.is_contradictory(), (408, 0), "Bad Request")?;
-        let send = |offset, record: &Record, added: Added<'_>| {
+        let send = |offset, record: &Record, added: AddedHeaders<'_>| {
             let mut message = if request.no_hdr {
                 Vec::new()
             } else {

@@ -7,7 +7,7 @@ use wiber_broker::{
     streams::{PurgeRequest, StreamInfo},
 };
 
-use super::{Answered, Api, page, with_versions};
+use super::{ApiResult, Api, page, with_versions};
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;
@@ -39,7 +39,7 @@ struct DeleteRequest {
 }
 
 impl Api<'_> {
-    pub(super) async fn create_stream(&self, name: &str) -> Answered {
+    pub(super) async fn create_stream(&self, name: &str) -> ApiResult {
         let info = self
             .streams
             .create_stream(name, config::parse(self.body)?)
@@ -50,7 +50,7 @@ impl Api<'_> {
         Ok(answer)
     }
 
-    pub(super) async fn update_stream(&self, name: &str) -> Answered {
+    pub(super) async fn update_stream(&self, name: &str) -> ApiResult {
         let info = self
             .streams
             .update_stream(name, config::parse(self.body)?)
@@ -58,26 +58,26 @@ impl Api<'_> {
         Ok(self.describe_stream(&info))
     }
 
-    pub(super) async fn delete_stream(&self, name: &str) -> Answered {
+    pub(super) async fn delete_stream(&self, name: &str) -> ApiResult {
         self.streams.delete_stream(name).await?;
         Ok(json!({ "success": true }))
     }
 
-    pub(super) async fn delete_message(&self, name: &str) -> Answered {
+    pub(super) async fn delete_message(&self, name: &str) -> ApiResult {
         require(!config::is_empty(self.body), (400, 10003), "bad request")?;
         let DeleteRequest { seq, .. } = config::parse(self.body)?;
         self.streams.delete_message(name, seq).await?;
         Ok(json!({ "success": true }))
     }
 
-    pub(super) async fn purge(&self, name: &str) -> Answered {
+    pub(super) async fn purge(&self, name: &str) -> ApiResult {
         let request: PurgeRequest = config::parse(self.body)?;
         require(request.seq == 0 || request.keep == 0, (400, 10003), "bad request")?;
         let purged = self.streams.purge(name, request).await?;
         Ok(json!({ "success": true, "purged": purged }))
     }
 
-    pub(super) async fn stream_info(&self, name: &str) -> Answered {
+    pub(super) async fn stream_info(&self, name: &str) -> ApiResult {
         Ok(self.describe_stream(&self.streams.visible(name)?.info().await?))
     }
 
@@ -115,7 +115,7 @@ impl Api<'_> {
         answer
     }
 
-    pub(super) async fn stream_details(&self, name: &str) -> Answered {
+    pub(super) async fn stream_details(&self, name: &str) -> ApiResult {
         let stream = self.streams.visible(name)?;
         let request: InfoRequest = config::parse(self.body)?;
         let mut info = self.stream_info(name).await?;
@@ -143,7 +143,7 @@ impl Api<'_> {
         Ok(info)
     }
 
-    pub(super) async fn list_streams(&self, is_full: bool) -> Answered {
+    pub(super) async fn list_streams(&self, is_full: bool) -> ApiResult {
         let ListRequest { subject, offset } = config::parse(self.body)?;
         let names = match config::pattern(&subject) {
             None if !subject.is_empty() => Vec::new(),

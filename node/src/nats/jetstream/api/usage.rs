@@ -9,7 +9,7 @@ use wiber_broker::{
     streams::{LEADER_TIMEOUT, Totals},
 };
 
-use super::{Answered, Api, unless_deleted};
+use super::{ApiResult, Api, unless_deleted};
 use crate::nats::jetstream::JetStream;
 
 /// How much `/jsz` lists.
@@ -154,7 +154,7 @@ impl Api<'_> {
         info
     }
 
-    async fn stream_detail(&self, stream: &str, details: Details, has_configs: bool) -> Answered {
+    async fn stream_detail(&self, stream: &str, details: Details, has_configs: bool) -> ApiResult {
         let trimmed = |mut info: Value| {
             if let Some(fields) = info.as_object_mut().filter(|_| !has_configs) {
                 fields.remove("config");

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use wiber_broker::{
-    consumers::{Grant, NatsConsumer, Offer},
+    consumers::{Grant, NatsConsumer, OfferedMessage},
     jetstream::headers,
 };
 
@@ -17,14 +17,14 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    pub(super) fn new(consumer: &NatsConsumer, offer: &Offer<'a>, headers_only: bool) -> Self {
-        let Offer {
+    pub(super) fn new(consumer: &NatsConsumer, offer: &OfferedMessage<'a>, headers_only: bool) -> Self {
+        let OfferedMessage {
             record,
             grant,
             receipt_id,
             remaining,
         } = *offer;
-        let size: headers::Added<'_> = &[("Nats-Msg-Size", &record.body.len())];
+        let size: headers::AddedHeaders<'_> = &[("Nats-Msg-Size", &record.body.len())];
         let mut block = headers::of_record(record, if headers_only { size } else { &[] });
         let header_bytes = block.len();
         let body = if block.is_empty() {

@@ -7,7 +7,7 @@ use wiber_broker::{
     SubjectLimit,
     jetstream::{
         config::ConsumerConfig,
-        headers::{self, Added},
+        headers::{self, AddedHeaders},
     },
 };
 
@@ -165,7 +165,7 @@ impl Pull {
         Some(format!("{}{}", flow.prefix, flow.number))
     }
 
-    pub(super) fn tell(&self, router: &mut Router, status: &str, reply: &str, headers: Added<'_>) {
+    pub(super) fn tell(&self, router: &mut Router, status: &str, reply: &str, headers: AddedHeaders<'_>) {
         let block = headers::status(status, headers);
         let message = Message {
             subject: &self.reply,

@@ -6,7 +6,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use tokio::time::Instant;
 use wiber_broker::{
-    consumers::{Demand, Ending, FirstPull, Wants},
+    consumers::{ReceiverDemand, PullEndReason, FirstPull, PullDemand},
     jetstream::config::ConsumerConfig,
 };
 
@@ -63,7 +63,7 @@ impl Pulls {
     }
 
     /// Returns how many messages can be sent now.
-    pub(super) fn demand(&mut self, router: &Router) -> Demand<'static> {
+    pub(super) fn demand(&mut self, router: &Router) -> ReceiverDemand<'static> {
         let (mut messages, mut is_congested) = (0_u64, false);
         self.waiting.retain(|pull| {
             match pull.backlog(router) {
@@ -76,13 +76,13 @@ impl Pulls {
         });
         let Some(first) = self.first().filter(|_| messages > 0) else {
             return if is_congested {
-                Demand::Congested
+                ReceiverDemand::Congested
             } else {
-                Demand::None
+                ReceiverDemand::None
             };
         };
         let all = || self.waiting.iter();
-        Demand::Messages(Wants {
+        ReceiverDemand::Messages(PullDemand {
             messages,
             has_byte_limit: all().any(|pull| pull.budget.bytes.is_some()),
             added: self.added,
@@ -198,11 +198,11 @@ impl Pulls {
         });
     }
 
-    pub(super) fn end(&mut self, router: &mut Router, reason: Ending) {
-        if reason == Ending::Failure {
+    pub(super) fn end(&mut self, router: &mut Router, reason: PullEndReason) {
+        if reason == PullEndReason::Failure {
             return self.end_impatient(router, u64::MAX, "503");
         }
-        self.is_closed |= reason == Ending::Deletion;
+        self.is_closed |= reason == PullEndReason::Deletion;
         self.unbind();
         for pull in self.waiting.drain(..) {
             if self.is_closed {

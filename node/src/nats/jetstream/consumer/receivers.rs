@@ -10,7 +10,7 @@ use tokio::{
 };
 use wiber_broker::{
     Session,
-    consumers::{Demand, Ending, NatsConsumer, Offer, Receivers},
+    consumers::{ReceiverDemand, PullEndReason, NatsConsumer, OfferedMessage, Receivers},
     jetstream::config::ConsumerConfig,
 };
 
@@ -132,7 +132,7 @@ impl Receivers for Waiting {
         })
     }
 
-    fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_> {
+    fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> ReceiverDemand<'_> {
         let (subscribed, is_shared) = (self.jetstream.hub.subscribed.notified(), !consumer.is_local());
         self.with(|inner, router| {
             if !Arc::ptr_eq(&inner.config, config) {
@@ -149,7 +149,7 @@ impl Receivers for Waiting {
                 .backlog_of_push(&config.deliver_subject, &config.deliver_group, is_shared)
                 .is_none()
             {
-                return Demand::Unbound(subscribed);
+                return ReceiverDemand::Unbound(subscribed);
             }
             let (stream, name) = consumer.names();
             let pull = Pull::of_push(
@@ -163,7 +163,7 @@ impl Receivers for Waiting {
         })
     }
 
-    fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize {
+    fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
         self.with(|Inner { pulls, config, .. }, router| {
             let size = |at| {
                 Outgoing::new(consumer, &offers[at], config.headers_only)
@@ -174,7 +174,7 @@ impl Receivers for Waiting {
         })
     }
 
-    fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize {
+    fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
         let now = Instant::now();
         self.with(|Inner { pulls, config, .. }, router| {
             pulls.with_first(added, |pulls| {
@@ -216,7 +216,7 @@ impl Receivers for Waiting {
         self.with(|inner, router| inner.pulls.forget_abandoned(router))
     }
 
-    fn end(&self, reason: Ending) {
+    fn end(&self, reason: PullEndReason) {
         self.with(|inner, router| inner.pulls.end(router, reason));
     }
 }

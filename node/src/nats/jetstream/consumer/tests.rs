@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_broker::{
     Broker,
-    consumers::{Demand, Grant},
+    consumers::{ReceiverDemand, Grant},
     jetstream::{
         acks::{self, AckSubject},
         config,
@@ -90,9 +90,9 @@ impl Case {
 
     fn demand(&mut self) -> u64 {
         match self.pulls.demand(&self.router) {
-            Demand::Messages(wants) => wants.messages.min(100),
-            Demand::None => 0,
-            Demand::Congested | Demand::Unbound(_) => panic!("the client is there and reads"),
+            ReceiverDemand::Messages(wants) => wants.messages.min(100),
+            ReceiverDemand::None => 0,
+            ReceiverDemand::Congested | ReceiverDemand::Unbound(_) => panic!("the client is there and reads"),
         }
     }
 }

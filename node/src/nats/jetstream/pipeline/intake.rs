@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::{QUEUED_STEPS, Step};
+use super::{QUEUED_STEPS, QueuedRequest};
 
-pub(super) struct Intake {
-    steps: mpsc::Receiver<Step>,
-    gathered: VecDeque<Step>,
+pub(super) struct RequestQueue {
+    steps: mpsc::Receiver<QueuedRequest>,
+    gathered: VecDeque<QueuedRequest>,
     /// Ends when the last submitted batch has its result.
     previous: Option<oneshot::Receiver<()>>,
 }
 
-fn can_wait(step: &Step) -> bool {
-    matches!(step, Step::Batch(batch) if batch.can_wait())
+fn can_wait(step: &QueuedRequest) -> bool {
+    matches!(step, QueuedRequest::Batch(batch) if batch.can_wait())
 }
 
-impl Intake {
-    pub(super) fn new(steps: mpsc::Receiver<Step>) -> Self {
+impl RequestQueue {
+    pub(super) fn new(steps: mpsc::Receiver<QueuedRequest>) -> Self {
         Self {
             steps,
             gathered: VecDeque::new(),
@@ -27,7 +27,7 @@ impl Intake {
         }
     }
 
-    pub(super) async fn next(&mut self) -> Option<Step> {
+    pub(super) async fn next(&mut self) -> Option<QueuedRequest> {
         if self.gathered.is_empty() {
             self.gathered.push_back(self.steps.recv().await?);
             while self.gathered.len() < QUEUED_STEPS

@@ -6,7 +6,7 @@ use crate::{
     State,
     delayed::Due,
     invariant::{Checked, Invariant},
-    jobs::{Card, Child, Join, Phase, Slot, Stage},
+    jobs::{Card, Child, Join, Phase, Slot, StepStage},
 };
 
 impl State {
@@ -51,12 +51,12 @@ impl State {
             .and_then(|offset| self.open_job(number, offset, self.clock_ms))
             .is_some_and(|job| job.sleeping);
         let has_cause = match card.steps.iter().find(|step| step.sleeps).map(|step| step.stage) {
-            Some(Stage::Join { id }) => self
+            Some(StepStage::Join { id }) => self
                 .jobs
                 .joins
                 .get(id)
                 .is_some_and(|join| join.counts.open > 0 || join.chore.is_some()),
-            stage => matches!(stage, Some(Stage::Waiting { .. })),
+            stage => matches!(stage, Some(StepStage::Waiting { .. })),
         };
         (!sleeps || has_cause)
             && card

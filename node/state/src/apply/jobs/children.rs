@@ -21,7 +21,7 @@ use wiber_protocol::{
 use super::steps::{Plan, print_of, refuse_if};
 use crate::{
     Key, State,
-    jobs::{Card, Child, Chore, Join, Link, Phase, Slot, Stage},
+    jobs::{Card, Child, JoinTask, Join, ParentLink, Phase, Slot, StepStage},
     mutant::{self, Mutant},
     sweeps::small_records,
 };
@@ -97,7 +97,7 @@ impl State {
         }
         let ends = !piece.has_more && (piece.is_detached || (added.is_empty() && join.has_all_ends()));
         Ok(Plan {
-            stage: Some(Stage::Join { id }),
+            stage: Some(StepStage::Join { id }),
             ends,
             overdue_ms: 0,
             sleeps_until_ms: (!piece.has_more && !ends).then_some(u64::MAX),
@@ -123,7 +123,7 @@ impl State {
             self.jobs.joins.insert(id, join);
         }
         for &(at, record) in &plan.messages {
-            let link = Link {
+            let link = ParentLink {
                 join: id,
                 position: plan.first_position + at as u64,
                 level: level_of(parent) + 1,
@@ -141,7 +141,7 @@ impl State {
     }
 
     /// Stores the child for the place `link`. If `renews` is set, the child replaces the one that has this place.
-    fn store_child(&mut self, link: Link, record: &Record, renews: bool) -> PublishOutcome {
+    fn store_child(&mut self, link: ParentLink, record: &Record, renews: bool) -> PublishOutcome {
         let child = Child {
             number: self
                 .jobs
@@ -234,7 +234,7 @@ impl State {
     }
 
     /// Returns whether a chore will cancel this child or one of its ancestors. The child must not start meanwhile.
-    pub(super) fn is_about_to_cancel(&self, link: Link) -> bool {
+    pub(super) fn is_about_to_cancel(&self, link: ParentLink) -> bool {
         let has_work = self.jobs.joins.first_chore().is_some() || self.jobs.first_busy().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
         let Some(join) = join.filter(|join| !join.is_detached && !join.is_complete) else {
@@ -267,7 +267,7 @@ impl State {
                 .filter(|(ms, _)| *ms <= self.clock_ms)
             && let Some(
                 join @ Join {
-                    chore: Some(Chore { next, .. }),
+                    chore: Some(JoinTask { next, .. }),
                     ..
                 },
             ) = self.jobs.joins.get(id)
@@ -283,13 +283,13 @@ impl State {
             }
             let mut runs = children.chunk_by(|(_, a), (_, b)| a.number == b.number);
             let chore = match runs.find_map(|run| self.align(id, join, run).err()) {
-                Some(next) => Chore {
+                Some(next) => JoinTask {
                     next,
                     due_ms: self.clock_ms + PAUSE_MS,
                 },
                 // Setting `due_ms` to now queues the rest of this chore behind new chores, whose `due_ms` is 0. So a
                 // long chore does not delay waking other parents.
-                None => Chore {
+                None => JoinTask {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },

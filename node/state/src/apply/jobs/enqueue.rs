@@ -14,17 +14,17 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    apply::admission::{Author, Claims},
+    apply::admission::{Author, NeededCapacity},
     command::Command,
     consumers::Key,
     delayed::Due,
-    jobs::{Cancellation, Card, Claim, Signal, Slot, digest},
+    jobs::{Cancellation, Card, UniqueClaim, Signal, Slot, digest},
     mutant::{self, Mutant},
 };
 
 /// What happens to a new job because of existing jobs with the same unique name.
 #[derive(Default)]
-struct Rivals {
+struct UniqueVerdict {
     /// If the new job is dropped as a duplicate, the serial of the existing job.
     kept: Option<u64>,
     replaced: Option<(Slot, Card)>,
@@ -39,7 +39,7 @@ impl State {
         &self,
         record: &Record,
         terms: &Terms,
-        claims: &mut Claims<'_>,
+        claims: &mut NeededCapacity<'_>,
     ) -> Option<PublishOutcome> {
         let key = Key::queue(record.topic.clone());
         let Some((number, group)) = self.jobs.number_of(&record.topic).zip(self.consumers.get(&key)) else {
@@ -106,7 +106,7 @@ impl State {
         Some(PublishOutcome::Job(outcome))
     }
 
-    fn rivals(&self, number: u64, unique: &Unique, author: Option<Author<'_>>) -> Rivals {
+    fn rivals(&self, number: u64, unique: &Unique, author: Option<Author<'_>>) -> UniqueVerdict {
         let author = author.filter(|job| *job.queue == *self.jobs.register(number).queue);
         let own = author.map(|job| Slot::Offset(job.offset));
         let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
@@ -125,9 +125,9 @@ impl State {
             .take(compared)
             .find(|(slot, card)| card.end.is_none() && Some(*slot) != own);
         if let Some((slot, card)) = newest.filter(|_| !unique.replaces) {
-            return Rivals {
+            return UniqueVerdict {
                 kept: Some(card.serial(*slot)),
-                ..Rivals::default()
+                ..UniqueVerdict::default()
             };
         }
         let replaced = all.pop_if(|(_, card)| {
@@ -137,7 +137,7 @@ impl State {
                 .is_some_and(|ms| ms <= self.clock_ms);
             card.is_held() || (card.runs.is_empty() && card.end.is_none() && !is_overdue)
         });
-        Rivals {
+        UniqueVerdict {
             kept: None,
             replaced,
             holds: !all.is_empty() && !mutant::is_broken(Mutant::SuccessorNotHeld),
@@ -168,7 +168,7 @@ impl State {
                 outcome
             };
         };
-        let Rivals {
+        let UniqueVerdict {
             kept,
             replaced,
             holds,
@@ -206,7 +206,7 @@ impl State {
             });
         }
         let (slot, outcome) = self.place_job(number, origin, record, due);
-        let claim = Claim {
+        let claim = UniqueClaim {
             name: digest(number, &unique.name),
             series_ms,
             deadline_ms,

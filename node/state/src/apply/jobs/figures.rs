@@ -6,7 +6,7 @@ use wiber_protocol::job::{AttemptOutcome, Bucket, Durations};
 use crate::{
     State,
     consumers::{DueSince, Key},
-    jobs::{Card, Sighting, short_version},
+    jobs::{Card, VersionSighting, short_version},
 };
 
 impl State {
@@ -17,7 +17,7 @@ impl State {
         number: u64,
         card: &Card,
         due: DueSince,
-        seen: Option<Sighting<'_>>,
+        seen: Option<VersionSighting<'_>>,
     ) {
         let (now, mut event) = (self.now(), Bucket::default());
         let waited_ms = match (due, &card.runs[..]) {

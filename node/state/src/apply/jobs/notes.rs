@@ -19,16 +19,16 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    apply::admission::Claims,
+    apply::admission::NeededCapacity,
     jobs::{Slot, StoredResult},
     topic::Topic,
 };
 
 /// The queue and the receipt of an answer that has just taken effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Answered<'a>(&'a Arc<str>, Receipt);
+pub(crate) struct AppliedAnswer<'a>(&'a Arc<str>, Receipt);
 
-impl<'a> Answered<'a> {
+impl<'a> AppliedAnswer<'a> {
     pub(crate) fn of(record: &'a Record, outcome: PublishOutcome) -> Option<Self> {
         let (receipt, _) = record.extras().work_op.as_ref()?.answer()?;
         matches!(outcome, PublishOutcome::Work(WorkOutcome::Done(_))).then_some(Self(&record.topic, receipt))
@@ -41,12 +41,12 @@ impl State {
     pub(in crate::apply) fn apply_note(
         &mut self,
         record: &Record,
-        answered: Option<Answered<'_>>,
+        answered: Option<AppliedAnswer<'_>>,
     ) -> PublishOutcome {
         let own = record
             .extras()
             .note()
-            .filter(|(queue, receipt)| answered == Some(Answered(queue, *receipt)));
+            .filter(|(queue, receipt)| answered == Some(AppliedAnswer(queue, *receipt)));
         let stored = own.and_then(|(queue, receipt)| {
             if *record.topic == *NOTES_TOPIC {
                 self.store_note(self.jobs.number_of(queue)?, Slot::Offset(receipt.offset), record)
@@ -114,7 +114,7 @@ impl State {
         record: &Record,
     ) -> Option<PublishOutcome> {
         let number = self.jobs.number_of(queue)?;
-        let has_room = self.refusal(record, &mut Claims::of_result()).is_none();
+        let has_room = self.refusal(record, &mut NeededCapacity::of_result()).is_none();
         let result = if has_room {
             StoredResult::Released(self.topics.next_offset(&record.topic))
         } else {

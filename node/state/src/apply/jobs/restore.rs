@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{Chore, Join, NotePlace, Slot},
+    jobs::{JoinTask, Join, NotePlace, Slot},
 };
 
 impl State {
@@ -56,8 +56,8 @@ impl State {
             && parent.is_some_and(|card| card.steps.iter().any(|step| step.join() == Some(id)));
         if fits {
             (join.parent.0, join.counts) = (number, ChildCounts::default());
-            join.chore = join.chore.map(|chore| Chore {
-                due_ms: Chore::HELD,
+            join.chore = join.chore.map(|chore| JoinTask {
+                due_ms: JoinTask::HELD,
                 ..chore
             });
             self.jobs.joins.insert(id, join);

@@ -19,7 +19,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{Card, Child, Chore, Join, Link, Slot, Stage, Step, StoredResult},
+    jobs::{Card, Child, JoinTask, Join, ParentLink, Slot, StepStage, StoredStep, StoredResult},
     mutant::{self, Mutant},
 };
 
@@ -50,7 +50,7 @@ impl State {
 
     /// Removes the mark from a complete join when another attempt begins, which may get past the error.
     pub(super) fn forget_blame(&mut self, card: &Card) {
-        for id in card.steps.iter().filter_map(Step::join) {
+        for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
                 .jobs
                 .joins
@@ -77,7 +77,7 @@ impl State {
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
-            has_later_step |= step.stage == Stage::Value;
+            has_later_step |= step.stage == StepStage::Value;
             let Some(id) = step.join() else { continue };
             // A later join can depend on this one only if it began after this one ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
@@ -92,7 +92,7 @@ impl State {
 
     fn reopen_join(&mut self, number: u64, slot: Slot, id: u64) {
         self.jobs.joins.edit(id, |join| {
-            (join.is_complete, join.chore) = (false, Some(Chore::default()));
+            (join.is_complete, join.chore) = (false, Some(JoinTask::default()));
         });
         self.jobs.cards.edit(number, slot, |card| {
             for step in card.steps.iter_mut().filter(|step| step.join() == Some(id)) {
@@ -145,7 +145,7 @@ impl State {
 
     /// Gives the place `link` to the job `new`, which was just stored. The new job inherits the steps of the old one,
     /// so that no stored step runs again. The old job then expires like a job without a parent.
-    pub(super) fn renew_child(&mut self, link: Link, new: Child) {
+    pub(super) fn renew_child(&mut self, link: ParentLink, new: Child) {
         let old = self.jobs.joins.children(link.join, link.position).next();
         self.jobs.joins.replace(link, new);
         let Some((number, slot)) = old.map(|(_, old)| (old.number, Slot::Offset(old.offset))) else {

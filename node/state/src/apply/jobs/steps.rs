@@ -23,7 +23,7 @@ use wiber_protocol::{
 use crate::{
     Key, State,
     apply::admission::Author,
-    jobs::{Advance, Card, Slot, Stage, Step},
+    jobs::{ReportedProgress, Card, Slot, StepStage, StoredStep},
     mutant::{self, Mutant},
 };
 
@@ -31,7 +31,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Plan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
-    pub stage: Option<Stage>,
+    pub stage: Option<StepStage>,
     pub ends: bool,
     /// How long ago the wait has timed out. The job has waited for a worker since.
     pub overdue_ms: u64,
@@ -157,7 +157,7 @@ impl State {
         };
         let stored = self.store_step((number, slot), (&op.name, ran_ms), &plan, &atomic[0]);
 
-        if let (StepAction::Join(piece), Some(Stage::Join { id })) = (op.action, plan.stage) {
+        if let (StepAction::Join(piece), Some(StepStage::Join { id })) = (op.action, plan.stage) {
             self.store_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[1..]);
         } else {
             for (ordinal, &(at, message)) in (origin.ordinal + 1..).zip(&plan.messages) {
@@ -246,17 +246,17 @@ impl State {
             }
             _ => Plan {
                 messages: atomic[1..].iter().enumerate().collect(),
-                ..Plan::end(Stage::Value)
+                ..Plan::end(StepStage::Value)
             },
         };
         let is_crowded = plan.sleeps_until_ms.is_some() && self.consumers.sleepers() >= most_sleepers();
         refuse_if(is_crowded, StepRefusal::TooManySleepers).map(|()| plan)
     }
 
-    fn plan_wait(&self, old: Option<Step>, timeout_ms: Option<u64>) -> Plan<'static> {
+    fn plan_wait(&self, old: Option<StoredStep>, timeout_ms: Option<u64>) -> Plan<'static> {
         let deadline_ms = match old.map(|step| step.stage) {
-            Some(Stage::Early { print }) => return Plan::end(Stage::Signalled { print }),
-            Some(Stage::Waiting { deadline_ms }) => deadline_ms,
+            Some(StepStage::Early { print }) => return Plan::end(StepStage::Signalled { print }),
+            Some(StepStage::Waiting { deadline_ms }) => deadline_ms,
             _ => timeout_ms.map(|ms| self.clock_ms.saturating_add(ms)),
         };
         if let Some(overdue_ms) = deadline_ms.and_then(|ms| self.clock_ms.checked_sub(ms)) {
@@ -266,17 +266,17 @@ impl State {
                 } else {
                     0
                 },
-                ..Plan::end(Stage::TimedOut)
+                ..Plan::end(StepStage::TimedOut)
             };
         }
         Plan {
-            stage: Some(Stage::Waiting { deadline_ms }),
+            stage: Some(StepStage::Waiting { deadline_ms }),
             sleeps_until_ms: deadline_ms.or(Some(u64::MAX)),
             ..Plan::default()
         }
     }
 
-    fn check_room(&self, card: &Card, old: Option<Step>, record: &Record) -> Result<(), StepRefusal> {
+    fn check_room(&self, card: &Card, old: Option<StoredStep>, record: &Record) -> Result<(), StepRefusal> {
         let bytes: u64 = card.steps.iter().filter_map(|step| Some(step.note?.1)).sum();
         refuse_if(
             bytes + record.body.len() as u64 > MAX_STEP_BYTES,
@@ -306,7 +306,7 @@ impl State {
             // orders the joins by these times.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
-            let new = Step {
+            let new = StoredStep {
                 name,
                 stage,
                 start_ms: now_ms.saturating_sub(ran_ms),
@@ -323,7 +323,7 @@ impl State {
                         step.start_ms
                     };
                     (*step, is_new) = (
-                        Step {
+                        StoredStep {
                             start_ms,
                             end_ms: new
                                 .end_ms
@@ -344,7 +344,7 @@ impl State {
     }
 
     fn store_progress(&mut self, number: u64, slot: Slot, progress: &Reported) {
-        let new = Advance {
+        let new = ReportedProgress {
             millionths: progress.millionths,
             text: self.jobs.labels.acquire(progress.text.as_deref()),
             clock_ms: self.clock_ms,
@@ -372,20 +372,20 @@ impl State {
             print_of(record),
         );
         let plan = match old.map(|step| step.stage) {
-            Some(Stage::Early { print: first } | Stage::Signalled { print: first }) => {
+            Some(StepStage::Early { print: first } | StepStage::Signalled { print: first }) => {
                 return refuse_if(first != print, StepRefusal::OtherSignal)
                     .map(|()| answered(Stepped::Known));
             }
-            Some(Stage::TimedOut) => return Err(StepRefusal::TimedOut),
+            Some(StepStage::TimedOut) => return Err(StepRefusal::TimedOut),
             _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
             // Accept the signal even if the wait's deadline has passed. A wait times out only when the handler runs
             // again.
-            Some(_) => Plan::end(Stage::Signalled { print }),
+            Some(_) => Plan::end(StepStage::Signalled { print }),
             None if card.steps.len() - card.begun_steps() >= MAX_EARLY_SIGNALS => {
                 return Err(StepRefusal::TooManySignals);
             }
             None => Plan {
-                stage: Some(Stage::Early { print }).filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
+                stage: Some(StepStage::Early { print }).filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
                 ..Plan::default()
             },
         };
@@ -406,7 +406,7 @@ impl State {
 }
 
 impl Plan<'_> {
-    fn end(stage: Stage) -> Self {
+    fn end(stage: StepStage) -> Self {
         Self {
             stage: Some(stage),
             ends: true,

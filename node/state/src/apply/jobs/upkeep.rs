@@ -14,9 +14,9 @@ use wiber_protocol::jobs::JobState;
 
 use crate::{
     State,
-    jobs::{Card, Link, PageKey, Slot, Times, digest},
+    jobs::{Card, ParentLink, PageKey, Slot, PageTimers, digest},
     sweeps::work_per_entry,
-    topic::{Keys, Purge, Work},
+    topic::{Keys, Purge, WorkBudget},
 };
 
 /// Removal times are rounded up to multiples of this time, so that one log entry removes many jobs.
@@ -28,7 +28,7 @@ const GRACE_MS: u64 = 10_000;
 
 /// Why upkeep checks a page of cards.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Visit {
+enum VisitReason {
     Due,
     /// Jobs that ended at or before this time may be removed early.
     Early(u64),
@@ -42,15 +42,15 @@ impl State {
     /// Removes and corrects cards, within one entry's budget. The budget grows with the entry's number of `records`, so
     /// that removal keeps up with any rate of jobs.
     pub(in crate::apply) fn tend_jobs(&mut self, records: usize) {
-        let mut work = Work(work_per_entry().0 + 4 * Work::REMOVAL * records as u64);
+        let mut work = WorkBudget(work_per_entry().0 + 4 * WorkBudget::REMOVAL * records as u64);
         while work.0 > 0 {
-            work.spend(Work::REMOVAL);
+            work.spend(WorkBudget::REMOVAL);
             if self.first_end_ms().is_some_and(|ms| self.goes_early(ms)) {
                 self.remove_oldest(&mut work);
             } else if let Some(number) = self.jobs.first_busy() {
                 self.tend_register(number, &mut work);
             } else if let Some((_, key)) = self.jobs.cards.next_due().filter(|(ms, _)| *ms <= self.clock_ms) {
-                self.visit(key, Visit::Due, &mut work);
+                self.visit(key, VisitReason::Due, &mut work);
             } else {
                 return;
             }
@@ -96,7 +96,7 @@ impl State {
         }
     }
 
-    fn remove_oldest(&mut self, work: &mut Work) {
+    fn remove_oldest(&mut self, work: &mut WorkBudget) {
         let [first, second] = [0, 1].map(|at| self.jobs.cards.by_finish().nth(at));
         let result = self.topics.oldest_result().map(|(ms, name)| (ms, name.clone()));
         match (first, result) {
@@ -113,7 +113,7 @@ impl State {
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit(
                     key,
-                    Visit::Early(others.min().map_or(u64::MAX, |ms| ms + slack_ms)),
+                    VisitReason::Early(others.min().map_or(u64::MAX, |ms| ms + slack_ms)),
                     work,
                 );
             }
@@ -123,7 +123,7 @@ impl State {
 
     /// Does one step of a register's cleanup: creates a card for a delayed job, reviews a page, or updates a card whose
     /// dead letter is deleted.
-    fn tend_register(&mut self, number: u64, work: &mut Work) {
+    fn tend_register(&mut self, number: u64, work: &mut WorkBudget) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
             self.adopt_delayed(number, &after);
@@ -134,7 +134,7 @@ impl State {
                 .page_from((number, first.page()))
                 .filter(|key| *key < (number, end));
             if let Some(key) = next {
-                self.visit(key, Visit::Review, work);
+                self.visit(key, VisitReason::Review, work);
             }
             self.jobs.edit(number, |register| {
                 register.unreviewed = next.map(|(_, slot)| (slot.next_page(), end));
@@ -219,7 +219,7 @@ impl State {
 
     /// Removes the cards of the done jobs that `purge` selects, even if their data is already deleted. Returns false if
     /// the budget `work` runs out.
-    pub(in crate::apply) fn purge_done_jobs(&mut self, queue: &str, purge: &Purge, work: &mut Work) -> bool {
+    pub(in crate::apply) fn purge_done_jobs(&mut self, queue: &str, purge: &Purge, work: &mut WorkBudget) -> bool {
         let Some(number) = self.jobs.number_of(queue).filter(|_| purge.keep == 0) else {
             return true;
         };
@@ -236,7 +236,7 @@ impl State {
         };
         let key = digest(number, key).0;
         while let Some(offset) = self.jobs.cards.first_of_key(key, purge.before) {
-            if !work.take(Work::REMOVAL) {
+            if !work.take(WorkBudget::REMOVAL) {
                 return false;
             }
             self.jobs.discard(number, Slot::Offset(offset));
@@ -283,7 +283,7 @@ impl State {
                 .take()
                 .and_then(|next| self.jobs.cards.page_from(next))
         {
-            self.visit(key, Visit::Erasure, &mut work);
+            self.visit(key, VisitReason::Erasure, &mut work);
             self.jobs.erasing = Some((key.0, key.1.next_page()));
         }
         if self.jobs.erasing.is_none() {
@@ -293,30 +293,30 @@ impl State {
         }
     }
 
-    fn visit(&mut self, key: PageKey, visit: Visit, work: &mut Work) {
+    fn visit(&mut self, key: PageKey, visit: VisitReason, work: &mut WorkBudget) {
         let mut cards = self.jobs.cards.of_page(key);
         cards.sort_by_key(|(_, card)| card.finished_ms());
-        let mut times = Times::default();
+        let mut times = PageTimers::default();
         for (slot, card) in cards {
-            work.spend((2 + card.steps.len() as u64) * Work::REMOVAL);
+            work.spend((2 + card.steps.len() as u64) * WorkBudget::REMOVAL);
             times = times.and(self.visit_card(key.0, slot, card, visit).unwrap_or_default());
         }
         self.jobs.cards.change_times(key, |_| times);
     }
 
     pub(super) fn review_job(&mut self, number: u64, slot: Slot) {
-        self.visit_one(number, slot, self.jobs.cards.get(number, slot), Visit::Review);
+        self.visit_one(number, slot, self.jobs.cards.get(number, slot), VisitReason::Review);
     }
 
     /// Sets whether a child's card is kept for its parent. If `is_kept` is false, the card expires like any other.
     pub(super) fn keep_child(&mut self, number: u64, slot: Slot, is_kept: bool) {
         let card = self.jobs.cards.edit(number, slot, |card| {
-            card.parent = card.parent.map(|link| Link { is_kept, ..link });
+            card.parent = card.parent.map(|link| ParentLink { is_kept, ..link });
         });
-        self.visit_one(number, slot, card, Visit::Due);
+        self.visit_one(number, slot, card, VisitReason::Due);
     }
 
-    fn visit_one(&mut self, number: u64, slot: Slot, card: Option<Card>, visit: Visit) {
+    fn visit_one(&mut self, number: u64, slot: Slot, card: Option<Card>, visit: VisitReason) {
         if let Some(times) = card.and_then(|card| self.visit_card(number, slot, card, visit)) {
             self.jobs
                 .cards
@@ -325,7 +325,7 @@ impl State {
     }
 
     /// Updates or removes one card. Returns the card's times, or `None` if the job is open or the card was removed.
-    fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: Visit) -> Option<Times> {
+    fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: VisitReason) -> Option<PageTimers> {
         let register = self.jobs.register(number);
         if register.is_arriving {
             return None;
@@ -339,7 +339,7 @@ impl State {
         }
         // Correct the card before deciding on its removal. If the group was moved back, the job will run again and
         // needs its card.
-        if matches!(visit, Visit::Review | Visit::Erasure) || register.unreviewed.is_some() {
+        if matches!(visit, VisitReason::Review | VisitReason::Erasure) || register.unreviewed.is_some() {
             self.correct(number, slot, &card);
             card = self.jobs.cards.get(number, slot)?;
         }
@@ -347,7 +347,7 @@ impl State {
         // Remove jobs until their count is slightly below `max_ended_jobs`. If the count stayed exactly at the limit,
         // every further ended job would cause a page visit.
         let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
-        let is_early = matches!(visit, Visit::Early(until_ms) if ended_ms <= until_ms)
+        let is_early = matches!(visit, VisitReason::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
             && (is_excess || self.goes_early(ended_ms));
         if is_early
@@ -360,7 +360,7 @@ impl State {
             self.remove_ended(&queue, slot.offset());
             self.remove_ended(&dead_topic, card.letter);
         }
-        let is_erased = visit == Visit::Erasure && card.state() != Some(JobState::Done);
+        let is_erased = visit == VisitReason::Erasure && card.state() != Some(JobState::Done);
         let is_over = card
             .expiry_ms()
             .is_some_and(|ms| is_erased || ms <= self.clock_ms);
@@ -425,9 +425,9 @@ impl State {
     }
 
     /// Returns when the job ended, and when upkeep must next check its card. That check is always in the future.
-    pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> Times {
+    pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> PageTimers {
         let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
-            return Times::default();
+            return PageTimers::default();
         };
         let is_later = |ms: &u64| *ms > self.clock_ms;
         let of_data = slot
@@ -443,7 +443,7 @@ impl State {
                     || !self.has_data(number, slot, card));
             is_temporary.then(|| self.clock_ms + SHORTEST_PAUSE_MS.max((self.clock_ms - ended_ms) / 2))
         };
-        Times {
+        PageTimers {
             finished_ms: card.finished_ms(),
             due_ms: next_ms
                 .or_else(again_ms)

@@ -15,7 +15,7 @@ use wiber_protocol::{
     topic_op::TopicAction,
 };
 
-use super::{Decided, UNFIT, require};
+use super::{RestoreResult, UNFIT, require};
 use crate::{
     Consumer, Key, Kind, MAX_CONSUMERS, State, Table, Topic,
     apply::import::MAX_SEGMENT_OFFSETS,
@@ -23,7 +23,7 @@ use crate::{
     jobs::{Child, Phase, Register},
     mutant::{self, Mutant},
     next_lamport,
-    restores::{MAX_STAGED_BYTES, Message, Needs, Opening, Restore},
+    restores::{MAX_STAGED_BYTES, Message, NeededCapacity, FinalPart, Restore},
     topic::Arrival,
 };
 
@@ -34,7 +34,7 @@ impl State {
         name: &Arc<str>,
         (settings, start): (Option<TopicPolicy>, u64),
         register: Option<Register>,
-    ) -> Decided {
+    ) -> RestoreResult {
         require(!self.sweeps.is_deleting(name), PublishOutcome::TopicBusy)?;
         require(
             self.topics.existing(name).is_none() && start <= MAX_SEQUENCE,
@@ -83,7 +83,7 @@ impl State {
 
     /// Skips offsets, so that the topic's next record gets `last + 1`. Fails with `TopicBusy` if the skip needs a new
     /// entry or index segment. A retry then succeeds.
-    fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> Decided {
+    fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
         let topic = self.topics.existing(name).ok_or(UNFIT)?;
         require((topic.high_watermark..=MAX_SEQUENCE).contains(&last), UNFIT)?;
         if last > topic.high_watermark {
@@ -101,7 +101,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> Decided<PublishOutcome> {
+    pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> RestoreResult<PublishOutcome> {
         let extras = record.extras();
         // Check the limit again, because other clients may have stored records since the restore began.
         let has_room = self.topics.totals().limited_records <= self.cluster_limits().tracked_records;
@@ -162,7 +162,7 @@ impl State {
         number: u64,
         id: u64,
         children: &[Child],
-    ) -> Decided {
+    ) -> RestoreResult {
         let joins = &mut self.jobs.joins;
         let join = joins
             .get(id)
@@ -189,7 +189,7 @@ impl State {
     }
 
     /// Counts `bytes` against the restore's limit of staged data, and returns the restore.
-    pub(super) fn stage(&mut self, token: u64, bytes: usize) -> Decided<&mut Restore> {
+    pub(super) fn stage(&mut self, token: u64, bytes: usize) -> RestoreResult<&mut Restore> {
         let restore = self.restores.open.get_mut(&token).ok_or(UNFIT)?;
         restore.staged_bytes += bytes as u64;
         require(
@@ -199,7 +199,7 @@ impl State {
         Ok(restore)
     }
 
-    pub(super) fn restore_pending(&mut self, token: u64, key: Key, piece: Bytes) -> Decided {
+    pub(super) fn restore_pending(&mut self, token: u64, key: Key, piece: Bytes) -> RestoreResult {
         let all = &mut self.stage(token, piece.len())?.pending;
         require(all.len() <= MAX_CONSUMERS, PublishOutcome::TooManyGroups)?;
         if mutant::is_broken(Mutant::RestoreDropsPending) {
@@ -211,7 +211,7 @@ impl State {
             .map_err(|_| UNFIT)
     }
 
-    pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> Decided {
+    pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> RestoreResult {
         let Restore {
             topics,
             staged,
@@ -222,7 +222,7 @@ impl State {
             !topics.keys().any(|name| self.sweeps.is_deleting(name)),
             PublishOutcome::TopicBusy,
         )?;
-        let opening: Opening = Reader::new(staged.concat().into())
+        let opening: FinalPart = Reader::new(staged.concat().into())
             .get("opening")
             .map_err(|_| UNFIT)?;
         let groups: Option<Vec<_>> = opening
@@ -276,8 +276,8 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn needs_of<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> Needs {
-        let mut sum = Needs::default();
+    pub(crate) fn needs_of<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> NeededCapacity {
+        let mut sum = NeededCapacity::default();
         for name in names {
             sum.topics += u64::from(self.topics.existing(name).is_some());
             sum.tracked += self.topics.table(name).map_or(0, Table::limited_rows);
@@ -290,7 +290,7 @@ impl State {
 
     /// Refuses a restore that would exceed the cluster's limits, before anything is deleted. `new` is what the restore
     /// needs, and `old` is what the replaced topics will free.
-    pub(super) fn require_limits(&self, new: Needs, old: Needs) -> Decided {
+    pub(super) fn require_limits(&self, new: NeededCapacity, old: NeededCapacity) -> RestoreResult {
         let (limits, tracked) = (self.cluster_limits(), self.topics.totals().limited_records);
         let fits = |needed: u64, others: u64, most: u64| needed <= most.saturating_sub(others);
         require(
@@ -331,7 +331,7 @@ impl State {
         )
     }
 
-    fn require_room(&self, groups: &[Consumer]) -> Decided {
+    fn require_room(&self, groups: &[Consumer]) -> RestoreResult {
         let refusal = |cause| PublishOutcome::Job(JobOutcome::StepRefused(cause));
         let [sleepers, steps, _] = self.step_usage();
         require(

@@ -12,7 +12,7 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::{Context, Env, Source},
-        job::Place,
+        job::PendingPlace,
         transition::Transition,
     },
     mutant,
@@ -20,7 +20,7 @@ use crate::{
 
 /// The error texts and keys that a consumer still stores for deleted records, as found by one step of an erasure.
 #[derive(Default)]
-struct Traces {
+struct LeftoverTexts {
     /// The offsets of the pending jobs that still store an error although their records are deleted.
     errors: Vec<u64>,
     /// The offsets of the pending jobs that still store a key although all records of that key are deleted.
@@ -98,7 +98,7 @@ impl Consumers {
 impl Consumer {
     /// Finds the error texts and keys that this consumer still stores for deleted records. Visits up to `most` pending
     /// jobs. After the last pending job, also checks the backlog's unlocked keys.
-    fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
+    fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> LeftoverTexts {
         let is_gone = |key: &str| {
             walk.with_keys
                 && source
@@ -114,7 +114,7 @@ impl Consumer {
         } else {
             source.topic.log_start_offset
         };
-        let (mut traces, mut later) = (Traces::default(), self.pending().range(walk.offset..end));
+        let (mut traces, mut later) = (LeftoverTexts::default(), self.pending().range(walk.offset..end));
         for (offset, pending) in later.by_ref().take(most) {
             let is_deleted = || source.size_of(*offset, pending.copy).is_none();
             if pending.error.is_some() && is_deleted() {
@@ -132,7 +132,7 @@ impl Consumer {
         traces
     }
 
-    fn drop_keys(&mut self, traces: &Traces, context: &Context<'_>) {
+    fn drop_keys(&mut self, traces: &LeftoverTexts, context: &Context<'_>) {
         let source = context.source;
         let lost = &traces.jobs[..traces
             .jobs
@@ -144,7 +144,7 @@ impl Consumer {
             if self
                 .pending()
                 .get(offset)
-                .is_some_and(|of| of.place == Place::Parked)
+                .is_some_and(|of| of.place == PendingPlace::Parked)
             {
                 self.pass(*offset, Transition::Unparked, context);
             } else {

@@ -15,7 +15,7 @@ use super::{Consumers, MAX_CONSUMERS};
 use crate::{
     Groups,
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         consumer::Consumer,
         context::Env,
         key::{Key, Kind},
@@ -77,7 +77,7 @@ impl Consumers {
             _ if let Some(refusal) = self.declaration_refusal(&key, changes) => return refusal,
             (None, Some(start)) => {
                 let start = start.clamp(1, env.topics.next_offset(&key.topic));
-                let mut group = Consumer::new_group(origin, Era::of(env.now.format), new, start);
+                let mut group = Consumer::new_group(origin, FormatRules::of(env.now.format), new, start);
                 group.open(&key, env.topics);
                 self.insert(key, group);
                 WorkOutcome::Created
@@ -97,7 +97,7 @@ impl Consumers {
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.edit_and_dispatch(&key, env, |group, context| group.seek(1, context));
             for report in [Report::Closed, Report::Opened] {
-                self.report(&key, Era::of(env.now.format), report);
+                self.report(&key, FormatRules::of(env.now.format), report);
             }
         }
     }
@@ -167,7 +167,7 @@ impl Consumers {
 
     /// Makes all consumers follow the log's present format.
     pub(crate) fn enter_era(&mut self, env: Env<'_>) {
-        let era = Era::of(env.now.format);
+        let era = FormatRules::of(env.now.format);
         let older = self.all.iter().filter(|(_, consumer)| consumer.era < era);
         for key in older.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.update(&key, |consumer, _| {

@@ -10,7 +10,7 @@ use wiber_protocol::{
 
 use super::Consumers;
 use crate::{
-    consumers::{compat::Era, consumer::Consumer, context::Env, job::Pending, key::Key},
+    consumers::{compat::FormatRules, consumer::Consumer, context::Env, job::Pending, key::Key},
     mutant::{self, Mutant},
 };
 
@@ -29,7 +29,7 @@ impl Consumers {
             newest_below: 0,
         };
         let mut consumer = Consumer::new(env.now.log_index, at.created_us, plain.into(), start);
-        consumer.enter(Era::of(env.now.format));
+        consumer.enter(FormatRules::of(env.now.format));
         consumer.active_ms = env.now.clock_ms.saturating_add(definition.rules.pause_ms);
         (consumer.progress.delivered, consumer.progress.ack_floor) = (at.delivered, at.ack_floor);
         let is_open = |offset: u64| {

@@ -12,16 +12,16 @@ use super::{Consumers, summary::BUSY};
 use crate::{
     Topics,
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         consumer::{Consumer, Grant},
         context::Env,
-        job::Place,
+        job::PendingPlace,
         key::{Key, Kind},
         parts::ledger::Ledger,
         selector::Selector,
         transition::Transition,
     },
-    topic::{Purge, Work},
+    topic::{Purge, WorkBudget},
 };
 
 /// [`Consumers::settle`] skips a topic that has more consumers than this. It also skips a consumer that has more than
@@ -37,19 +37,19 @@ impl Consumers {
         &mut self,
         name: &Arc<str>,
         offsets: &[u64],
-        work: &mut Work,
+        work: &mut WorkBudget,
         env: Env<'_>,
     ) -> Option<Vec<(Key, Grant)>> {
         let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
         for key in self.busy(name) {
-            work.take(Work::REMOVAL + offsets.len() as u64).then_some(())?;
+            work.take(WorkBudget::REMOVAL + offsets.len() as u64).then_some(())?;
             let mut own = Vec::new();
             for offset in self.get(key).into_iter().flat_map(|of| of.lost(start, offsets)) {
-                if Era::of(env.now.format).weighs_all_work() {
-                    work.take(Work::VISIT).then_some(())?;
+                if FormatRules::of(env.now.format).weighs_all_work() {
+                    work.take(WorkBudget::VISIT).then_some(())?;
                 }
                 if let Some(offset) = offset {
-                    work.take(2 * Work::REMOVAL).then_some(())?;
+                    work.take(2 * WorkBudget::REMOVAL).then_some(())?;
                     own.push(offset);
                 }
             }
@@ -100,7 +100,7 @@ impl Consumers {
         name: &Arc<str>,
         (next, offset): (&mut Arc<str>, &mut u64),
         end: u64,
-        work: &mut Work,
+        work: &mut WorkBudget,
         env: Env<'_>,
     ) -> bool {
         let mut from = Bound::Included(Key::group(name.clone(), next.clone()));
@@ -112,15 +112,15 @@ impl Consumers {
             && let Some((group, topic)) = self.get(&key).zip(env.topics.get(name))
         {
             let first = if key.name == *next { *offset } else { 0 };
-            let (mut deleted, mut rest) = (Vec::new(), (!work.take(Work::SEARCH)).then_some(first));
+            let (mut deleted, mut rest) = (Vec::new(), (!work.take(WorkBudget::SEARCH)).then_some(first));
             for (&offset, pending) in group.pending().range(first..end) {
-                if rest.is_some() || !work.take(2 * Work::SEARCH) {
+                if rest.is_some() || !work.take(2 * WorkBudget::SEARCH) {
                     rest = Some(offset);
                     break;
                 }
                 if pending.minds_deletion() && topic.size_of(offset).is_none() {
                     deleted.push(offset);
-                    work.spend(Work::REMOVAL);
+                    work.spend(WorkBudget::REMOVAL);
                 }
             }
             if !deleted.is_empty() {
@@ -143,7 +143,7 @@ impl Consumers {
         &mut self,
         next: &mut Key,
         purge: &mut Purge,
-        work: &mut Work,
+        work: &mut WorkBudget,
         env: Env<'_>,
     ) -> bool {
         let mut from = Bound::Included(next.clone());
@@ -155,7 +155,7 @@ impl Consumers {
             && let Some(consumer) = self.get(&key)
         {
             let first = if key == *next { purge.next } else { 0 };
-            let (mut selected, mut rest) = (Vec::new(), (!work.take(Work::VISIT)).then_some(first));
+            let (mut selected, mut rest) = (Vec::new(), (!work.take(WorkBudget::VISIT)).then_some(first));
             let end = if consumer.pending().has_redriven() {
                 purge.before
             } else {
@@ -163,16 +163,16 @@ impl Consumers {
             };
             let source = consumer.source(&key, env.topics);
             for (&offset, pending) in consumer.pending().range(first..end) {
-                if rest.is_some() || !work.take(Work::SEARCH + purge.filter_work()) {
+                if rest.is_some() || !work.take(WorkBudget::SEARCH + purge.filter_work()) {
                     rest = Some(offset);
                     break;
                 }
                 if pending.copy.is_some()
-                    && pending.place != Place::Parked
+                    && pending.place != PendingPlace::Parked
                     && purge.selects(source.key_of(offset, pending.copy).map(AsRef::as_ref))
                 {
                     selected.push(offset);
-                    work.spend(Work::REMOVAL);
+                    work.spend(WorkBudget::REMOVAL);
                 }
             }
             if !selected.is_empty() {
@@ -200,7 +200,7 @@ impl Consumers {
         next: &mut Arc<str>,
         offset: &mut u64,
         purged: Option<&Pattern>,
-        work: &mut Work,
+        work: &mut WorkBudget,
         env: Env<'_>,
     ) -> bool {
         let firsts =
@@ -215,11 +215,11 @@ impl Consumers {
                 break;
             };
             from = Bound::Excluded(key.clone());
-            if pending == 0 && firsts.is_none() && work.take(Work::SEARCH) {
+            if pending == 0 && firsts.is_none() && work.take(WorkBudget::SEARCH) {
                 continue;
             }
             let first = if key.name == *next { *offset } else { 0 };
-            if !work.take(Work::REMOVAL) {
+            if !work.take(WorkBudget::REMOVAL) {
                 (*next, *offset) = (key.name, first);
                 return false;
             }

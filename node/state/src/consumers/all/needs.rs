@@ -14,11 +14,11 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::Source,
-        job::Place,
+        job::PendingPlace,
         key::{Key, Kind},
     },
     mutant::{self, Mutant},
-    topic::Work,
+    topic::WorkBudget,
 };
 
 static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
@@ -30,7 +30,7 @@ impl Consumer {
         let is_open = self
             .pending()
             .get(&offset)
-            .map(|pending| pending.place != Place::Parked);
+            .map(|pending| pending.place != PendingPlace::Parked);
         is_open.unwrap_or_else(|| self.nats.kept().contains(&offset) || self.backlog.awaits(offset, source))
     }
 }
@@ -49,9 +49,9 @@ impl Consumers {
         let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
         self.on_topic(topic).any(|(key, consumer)| {
             match consumer.pending().get(&offset).map(|pending| pending.place) {
-                Some(Place::Held) => true,
-                Some(Place::Parked) => false,
-                Some(Place::Waiting | Place::Queued | Place::Due | Place::Watched) => is_stored,
+                Some(PendingPlace::Held) => true,
+                Some(PendingPlace::Parked) => false,
+                Some(PendingPlace::Waiting | PendingPlace::Queued | PendingPlace::Due | PendingPlace::Watched) => is_stored,
                 None => is_stored && consumer.backlog.awaits(offset, consumer.source(key, topics)),
             }
         })
@@ -68,7 +68,7 @@ impl Consumers {
         topic: &Arc<str>,
         offset: u64,
         after: Option<&Key>,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) -> bool {
         let row = topics.table(topic).and_then(|table| table.get(offset));
         let subject = row.and_then(|row| row.key()).unwrap_or(topic);
@@ -96,7 +96,7 @@ impl Consumers {
             })
         });
         plain.chain(filtered).any(|key| {
-            work.spend(Work::SEARCH);
+            work.spend(WorkBudget::SEARCH);
             self.get(&key)
                 .is_some_and(|consumer| consumer.needs(offset, consumer.source(&key, topics)))
         })
@@ -109,10 +109,10 @@ impl Consumers {
         topics: &Topics,
         topic: &Arc<str>,
         offset: u64,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) -> bool {
         self.on_topic(topic).any(|(key, consumer)| {
-            work.spend(Work::SEARCH);
+            work.spend(WorkBudget::SEARCH);
             let source = consumer.source(key, topics);
             let first = consumer.ledger.as_ref().map_or(u64::MAX, |ledger| ledger.first());
             consumer.definition.ack_policy != AckPolicy::None
@@ -132,14 +132,14 @@ impl Consumers {
         stream: &Arc<str>,
         offset: u64,
         after: Option<&str>,
-        work: &mut Work,
+        work: &mut WorkBudget,
     ) -> bool {
         let row = topics.table(stream).and_then(|table| table.get(offset));
         let subject = row.and_then(|row| row.key()).unwrap_or(stream);
         let mut names =
             self.filters[Kind::Nats as usize].covering(stream, subject, after.unwrap_or_default());
         names.any(|name| {
-            work.spend(Work::SEARCH);
+            work.spend(WorkBudget::SEARCH);
             let key = Key::nats(stream.clone(), name.clone());
             self.get(&key).is_some_and(|consumer| {
                 let is_open = consumer.nats.kept().contains(&offset)

@@ -9,7 +9,7 @@ use wiber_protocol::{
 use super::Consumers;
 use crate::{
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         consumer::{Consumer, Grant},
         context::Env,
         key::{Key, Kind},
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The result of applying acknowledgements: `(offsets of the finished messages, advisories to publish)`.
-type Answered = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
+type AckEffects = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
 
 impl Consumers {
     pub(crate) fn define(
@@ -51,7 +51,7 @@ impl Consumers {
                 start,
             );
             consumer.active_ms = active_ms;
-            consumer.enter(Era::of(env.now.format));
+            consumer.enter(FormatRules::of(env.now.format));
             consumer.open(&key, env.topics);
             self.insert(key, consumer);
         }
@@ -94,7 +94,7 @@ impl Consumers {
         (acks, reason): (&[(u64, Ack)], &str),
         by_interest: bool,
         env: Env<'_>,
-    ) -> Option<Answered> {
+    ) -> Option<AckEffects> {
         let (mut done, mut events) = (Vec::new(), Vec::new());
         self.edit(key, env, |consumer, context| {
             consumer.note_use(context.now_ms);
@@ -132,7 +132,7 @@ impl Consumers {
 
     /// Returns the NATS consumers that were unused for too long, but no more of them than one log entry may delete.
     pub(crate) fn expired(&self, now: Now) -> Vec<Key> {
-        let most = if Era::of(now.format).has_receipts() {
+        let most = if FormatRules::of(now.format).has_receipts() {
             now.format.expiries_per_entry()
         } else {
             usize::MAX

@@ -12,21 +12,21 @@ use super::Consumers;
 use crate::{
     Topics,
     consumers::{
-        compat::Era,
-        consumer::{Consumer, Pace},
+        compat::FormatRules,
+        consumer::{Consumer, DeliveryTiming},
         context::Env,
         key::Key,
-        parts::{backlog::Arriving, observers::Observers},
+        parts::{backlog::RestoredJobs, observers::Observers},
         rules::setup::group_id,
         transition::Transition,
     },
     now::Format,
-    shift::Shift,
+    shift::TimeShift,
 };
 
 impl Consumers {
     /// Applies `shift` to the end times of all backoffs, deferrals and sleeps, in every consumer.
-    pub(crate) fn shift_delays(&mut self, shift: Shift, env: Env<'_>) {
+    pub(crate) fn shift_delays(&mut self, shift: TimeShift, env: Env<'_>) {
         for key in self.all.keys().cloned().collect::<Vec<_>>() {
             self.edit_and_dispatch(&key, env, |consumer, _| consumer.shift_delays(shift));
         }
@@ -58,8 +58,8 @@ impl Consumers {
         topics: &mut Topics,
     ) {
         (group.id, group.revision) = (group_id(origin), origin.log_index);
-        if group.era < Era::of(format) {
-            group.enter(Era::of(format));
+        if group.era < FormatRules::of(format) {
+            group.enter(FormatRules::of(format));
         }
         let dead = topics.get(&key.dead_topic()).filter(|_| has_letters);
         group
@@ -90,14 +90,14 @@ impl Consumer {
 
     /// Encodes this group for a restore, with its delays converted by `shift`. [`Consumers::bring_to_rest`] must have
     /// paused the group first.
-    pub(crate) fn pack(&self, shift: Shift) -> (Bytes, Arriving) {
+    pub(crate) fn pack(&self, shift: TimeShift) -> (Bytes, RestoredJobs) {
         let mut group = self.clone();
         group.shift_delays(shift);
         group.backlog.forget_rates();
         group.backlog.flush_lanes();
-        group.pace = Pace {
+        group.pace = DeliveryTiming {
             deferred_until_ms: group.pace.deferred_until_ms,
-            ..Pace::default()
+            ..DeliveryTiming::default()
         };
         group.observers = Observers {
             dismissal: group.observers.dismissal,
@@ -105,14 +105,14 @@ impl Consumer {
         };
         group.active_ms = 0;
         // The receiving cluster may still have log format 5.
-        group.enter(Era::Format5);
+        group.enter(FormatRules::Format5);
         group.encode_apart(RESTORE_FORMAT)
     }
 
     /// Decodes the output of [`Self::pack`]. Returns `None` unless the group is consistent, paused and without holders.
-    pub(crate) fn unpack(bytes: Bytes, arrived: &Arriving) -> Option<Self> {
+    pub(crate) fn unpack(bytes: Bytes, arrived: &RestoredJobs) -> Option<Self> {
         Self::read_apart(&mut Reader::new(bytes), arrived)
-            .filter(|group| group.era == Era::Format5 && group.is_at_rest() && group.holders.is_consistent())
+            .filter(|group| group.era == FormatRules::Format5 && group.is_at_rest() && group.holders.is_consistent())
     }
 
     pub(crate) fn is_at_rest(&self) -> bool {

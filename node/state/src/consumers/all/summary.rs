@@ -20,7 +20,7 @@ use crate::{
 
 /// What the [`Summary`] knows about one consumer.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Facts {
+pub(super) struct SummaryRow {
     load: Load,
     bytes: u64,
     expiry_ms: Option<u64>,
@@ -71,7 +71,7 @@ pub(super) struct Summary {
     pub changed_parts: BTreeSet<Arc<str>>,
 }
 
-impl Facts {
+impl SummaryRow {
     pub(super) fn of(key: &Key, consumer: &Consumer) -> Self {
         let (pending, backlog, definition) = (consumer.pending(), &consumer.backlog, &consumer.definition);
         let wake_ms = consumer.pace.wake_ms.or_else(|| consumer.give_up_ms());
@@ -112,7 +112,7 @@ impl Facts {
 }
 
 impl Summary {
-    pub(super) fn update(&mut self, key: &Key, old: Facts, new: Facts) {
+    pub(super) fn update(&mut self, key: &Key, old: SummaryRow, new: SummaryRow) {
         self.loads.update(old.load, new.load);
         self.bytes = self.bytes + new.bytes - old.bytes;
         reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);

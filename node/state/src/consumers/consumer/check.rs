@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Consumer;
-use crate::{Invariant, consumers::job::Place, invariant::Checked};
+use crate::{Invariant, consumers::job::PendingPlace, invariant::Checked};
 
 impl Consumer {
     /// Checks the consumer's invariants. `names` identify the consumer in the report of a violation.
@@ -22,7 +22,7 @@ impl Consumer {
         let held = self
             .pending
             .iter()
-            .filter(|(_, pending)| pending.place == Place::Held);
+            .filter(|(_, pending)| pending.place == PendingPlace::Held);
         let expected: BTreeSet<_> = held
             .map(|(offset, of)| (of.holder, of.delivery, *offset))
             .collect();

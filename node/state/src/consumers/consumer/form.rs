@@ -32,14 +32,14 @@ use wiber_protocol::{
 use super::Consumer;
 use crate::{
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         key::{Key, Kind},
         parts::{
-            backlog::Arriving,
+            backlog::RestoredJobs,
             holders::Holders,
             ledger::Ledger,
-            marks::Marks,
-            observers::{answered::Answered, dismissal::Dismissal, history::History},
+            marks::DeadLetterMarks,
+            observers::{answered::RecentAnswers, dismissal::Dismissal, history::History},
         },
     },
     journal::Changes,
@@ -92,20 +92,20 @@ impl Consumer {
     }
 
     pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
-        let mut consumer = Self::read_start(kind, Era::Format3, reader)?;
+        let mut consumer = Self::read_start(kind, FormatRules::Format3, reader)?;
         consumer.read_rest(reader, None)?;
         Ok(consumer.into())
     }
 
     /// Splits a group into `(encoded group, pending jobs and locks)`. The encoding omits the jobs and locks.
-    pub(crate) fn encode_apart(mut self, format: u32) -> (Bytes, Arriving) {
+    pub(crate) fn encode_apart(mut self, format: u32) -> (Bytes, RestoredJobs) {
         let apart = self.backlog.depart(std::mem::take(&mut self.pending));
         (self.encode(format), apart)
     }
 
     /// The inverse of [`Self::encode_apart`].
-    pub(crate) fn read_apart(reader: &mut Reader, arrived: &Arriving) -> Option<Self> {
-        let mut group = Self::read_start(Kind::Group, Era::Format3, reader).ok()?;
+    pub(crate) fn read_apart(reader: &mut Reader, arrived: &RestoredJobs) -> Option<Self> {
+        let mut group = Self::read_start(Kind::Group, FormatRules::Format3, reader).ok()?;
         group.read_rest(reader, Some(arrived)).ok()?;
         group.pending = group.backlog.receive(arrived)?;
         Some(group)
@@ -139,10 +139,10 @@ impl Consumer {
     }
 
     pub(crate) fn read_base(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Self::read_start(Kind::Nats, Era::Format2, reader)
+        Self::read_start(Kind::Nats, FormatRules::Format2, reader)
     }
 
-    fn read_start(kind: Kind, era: Era, reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn read_start(kind: Kind, era: FormatRules, reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut definition: ConsumerDefinition = reader.get("consumer definition")?;
         if let (Kind::Group, [keys]) = (kind, &*definition.filters) {
             // Log format 3 stores a group's setting `keys` only as a filter, so rebuild the setting from that filter.
@@ -157,7 +157,7 @@ impl Consumer {
         let mut consumer = Self::of_kind(kind, era, id, definition.into(), start);
         (consumer.revision, consumer.nats.created_us) = (revision, created_us);
         (consumer.progress, consumer.active_ms) = reader.get("consumer position")?;
-        consumer.observers.answered = Answered::after(consumer.progress.delivered.0);
+        consumer.observers.answered = RecentAnswers::after(consumer.progress.delivered.0);
         let nats = &mut consumer.nats;
         nats.turns.0 = reader.get("consumer nodes")?;
         (nats.delivered_us, nats.acknowledged_us) = reader.get("last delivery and acknowledgement")?;
@@ -171,11 +171,11 @@ impl Consumer {
         self.marks.encode(out);
         self.holders.encode(out);
         let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
-        let is_format_5 = self.era >= Era::Format5;
+        let is_format_5 = self.era >= FormatRules::Format5;
         let flags = waiting
             + HAS_MORE * u64::from(self.ledger.is_some())
             + IS_FORMAT_5 * u64::from(is_format_5)
-            + IS_FORMAT_6 * u64::from(self.era >= Era::Format6);
+            + IS_FORMAT_6 * u64::from(self.era >= FormatRules::Format6);
         put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
         put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
         if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
@@ -193,10 +193,10 @@ impl Consumer {
         }
     }
 
-    fn read_rest(&mut self, reader: &mut Reader, arrived: Option<&Arriving>) -> Result<(), DecodeError> {
+    fn read_rest(&mut self, reader: &mut Reader, arrived: Option<&RestoredJobs>) -> Result<(), DecodeError> {
         self.pending.read_rest(reader)?;
         self.backlog.read_locks(reader)?;
-        self.marks = Marks::read(reader)?;
+        self.marks = DeadLetterMarks::read(reader)?;
         self.holders = Holders::read(reader)?;
         self.pace.wake_ms = reader.get("wake time")?;
         let flags = reader.varint("capacity")?;
@@ -207,17 +207,17 @@ impl Consumer {
         self.nats.restore(reader.get("kept messages")?);
         self.observers.history = reader.get("history")?;
         if flags >= HAS_MORE {
-            self.set_era(Era::Format4);
+            self.set_era(FormatRules::Format4);
             self.read_more(reader, arrived)?;
         }
         if flags >= IS_FORMAT_5 {
-            self.set_era(Era::Format5);
+            self.set_era(FormatRules::Format5);
             self.holders.read_workers(reader)?;
             self.backlog.read_out_of_turn(reader)?;
             self.backlog.read_starts(reader)?;
         }
         if flags >= IS_FORMAT_6 {
-            self.set_era(Era::Format6);
+            self.set_era(FormatRules::Format6);
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Consumer {
         self.backlog.put_lanes(&self.pending, out);
     }
 
-    fn read_more(&mut self, reader: &mut Reader, arrived: Option<&Arriving>) -> Result<(), DecodeError> {
+    fn read_more(&mut self, reader: &mut Reader, arrived: Option<&RestoredJobs>) -> Result<(), DecodeError> {
         self.marks.restore(reader.varint("inherited dead letters")?);
         let ledger = self.ledger.insert(Ledger::read_counts(reader)?.into());
         self.backlog.read_cancelled(reader)?;
@@ -250,6 +250,6 @@ impl Consumer {
         self.observers.dismissal = reader.get("dismissed harms")?;
         self.backlog.read_counts(reader)?;
         self.backlog
-            .read_lanes(&mut self.pending, arrived.map(Arriving::jobs), reader)
+            .read_lanes(&mut self.pending, arrived.map(RestoredJobs::jobs), reader)
     }
 }

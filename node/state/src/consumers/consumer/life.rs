@@ -16,18 +16,18 @@ use super::Consumer;
 use crate::{
     DeliveryTerms,
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         context::{Context, Source},
-        job::{LaneId, Pending, Place, Rare},
+        job::{LaneId, Pending, PendingPlace, RareFields},
         parts::{
-            holders::Held,
-            observers::{Seen, history::Step},
+            holders::HeldJob,
+            observers::{ObservedJob, history::HistoryEvent},
             pending::Wait,
             reports::{JobEvent, Report},
         },
         transition::Transition,
     },
-    shift::Shift,
+    shift::TimeShift,
 };
 
 /// One delivery of a message, with its attempt number and its delivery number.
@@ -145,7 +145,7 @@ impl Consumer {
         let job = Pending {
             sequence: self.progress.next_delivery(),
             lane: self.backlog.lane_for(own.map(AsRef::as_ref)),
-            rare: Rare {
+            rare: RareFields {
                 key,
                 error: None,
                 copy,
@@ -258,12 +258,12 @@ impl Consumer {
         kind: StepKind,
         offset: u64,
         context: &Context<'_>,
-    ) -> Option<&mut Step> {
+    ) -> Option<&mut HistoryEvent> {
         let observers = self.era.has_receipts().then_some(&mut self.observers)?;
         Some(match self.pending.get(&offset) {
             Some(job) => {
                 let lane = self.backlog.lane_name(job.lane);
-                observers.add_step(kind, Seen { offset, job, lane }, context)
+                observers.add_step(kind, ObservedJob { offset, job, lane }, context)
             }
             None => observers.history.add(kind, offset, None, context),
         })
@@ -285,7 +285,7 @@ impl Consumer {
         if let Some(job) = self.pending.get(&offset).filter(|_| self.era.has_receipts()) {
             let lane = self.backlog.lane_name(job.lane);
             self.observers
-                .note(transition, Seen { offset, job, lane }, context);
+                .note(transition, ObservedJob { offset, job, lane }, context);
         }
     }
 
@@ -308,9 +308,9 @@ impl Consumer {
         let mut job = self.take(offset).unwrap_or_else(|| Pending {
             sequence,
             lane,
-            rare: Rare {
+            rare: RareFields {
                 terms,
-                ..Rare::default()
+                ..RareFields::default()
             }
             .boxed(),
             ..Pending::default()
@@ -322,11 +322,11 @@ impl Consumer {
             self.backlog.advance_to(offset + 1);
         }
         let attempt = job.attempts;
-        if job.place == Place::Held {
+        if job.place == PendingPlace::Held {
             let due_ms = self.timeout_ms(attempt, now_ms);
             self.holders.hold(
                 &job,
-                Held {
+                HeldJob {
                     offset,
                     due_ms,
                     log_index,
@@ -358,11 +358,11 @@ impl Consumer {
     /// locked.
     fn take(&mut self, offset: u64) -> Option<Pending> {
         let mut job = self.unlist(offset)?;
-        if job.place == Place::Held {
+        if job.place == PendingPlace::Held {
             job.due_ms = self.holders.release(job.holder, job.delivery);
         }
-        if matches!(job.place, Place::Held | Place::Due) {
-            job.place = Place::Waiting;
+        if matches!(job.place, PendingPlace::Held | PendingPlace::Due) {
+            job.place = PendingPlace::Waiting;
         }
         Some(job)
     }
@@ -372,8 +372,8 @@ impl Consumer {
     fn unlist(&mut self, offset: u64) -> Option<Pending> {
         let mut job = self.pending.remove(offset)?;
         self.backlog.count_pending(offset, &job, false);
-        if job.place == Place::Watched {
-            job.place = Place::Waiting;
+        if job.place == PendingPlace::Watched {
+            job.place = PendingPlace::Waiting;
         }
         Some(job)
     }
@@ -381,8 +381,8 @@ impl Consumer {
     /// Inserts a pending job. Also adds it to the right schedule, and to the counters of the consumer and the lane.
     fn list(&mut self, offset: u64, mut job: Pending) {
         self.pending.tidy(&mut job);
-        if job.place == Place::Waiting && job.is_at_worker() && self.needs_watching(offset, &job) {
-            job.place = Place::Watched;
+        if job.place == PendingPlace::Waiting && job.is_at_worker() && self.needs_watching(offset, &job) {
+            job.place = PendingPlace::Watched;
         }
         self.backlog.count_pending(offset, &job, true);
         self.pending.insert(offset, job);
@@ -422,7 +422,7 @@ impl Consumer {
     }
 
     /// Switches the consumer to the rules of `era`, and converts its pending jobs.
-    pub(crate) fn enter(&mut self, era: Era) {
+    pub(crate) fn enter(&mut self, era: FormatRules) {
         let gets_receipts = era.has_receipts() && !self.era.has_receipts();
         self.set_era(era);
         if era.watches_orphans() {
@@ -457,7 +457,7 @@ impl Consumer {
     }
 
     /// Applies `shift` to the end times of backoffs, deferrals and sleeps. The deadlines of running jobs do not change.
-    pub(crate) fn shift_delays(&mut self, shift: Shift) {
+    pub(crate) fn shift_delays(&mut self, shift: TimeShift) {
         self.relist_from(0, |job| {
             if !job.is_at_worker() {
                 job.due_ms = shift.of_any(job.due_ms);
@@ -504,7 +504,7 @@ impl Consumer {
         self.observers.meter.trim(&self.pending, consumers);
     }
 
-    pub(super) fn set_era(&mut self, era: Era) {
+    pub(super) fn set_era(&mut self, era: FormatRules) {
         self.era = era;
         self.share_rules();
     }

@@ -35,16 +35,16 @@ use std::{collections::BTreeSet, sync::Arc};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
 pub use self::plan::Plan;
-pub(crate) use self::{arriving::Arriving, listing::Standing, picking::Pick};
+pub(crate) use self::{arriving::RestoredJobs, listing::SharedLaneFacts, picking::Pick};
 use self::{
-    lanes::{Lanes, Special},
+    lanes::{Lanes, LaneOverrides},
     locks::Locks,
     skips::Skips,
 };
 use crate::{
-    consumers::{compat::Era, context::Source, key::Kind, selector::Selector},
+    consumers::{compat::FormatRules, context::Source, key::Kind, selector::Selector},
     mutant::{self, Mutant},
-    shift::Shift,
+    shift::TimeShift,
     table::rank_of,
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn plan_steps() -> usize {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Backlog {
     kind: Kind,
-    era: Era,
+    era: FormatRules,
     definition: Arc<ConsumerDefinition>,
     /// Below this offset, only the newest record of each key is delivered ([`ConsumerStart::newest_below`]).
     newest_below: u64,
@@ -75,7 +75,7 @@ pub(crate) struct Backlog {
     /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
-    special_lanes: Special,
+    special_lanes: LaneOverrides,
     skips: Skips,
     /// How many jobs the search (the cursor in the topic) has reached since the last `take_found`. After each change of
     /// the consumer, the ledger adds this number to its total of jobs.
@@ -85,7 +85,7 @@ pub(crate) struct Backlog {
 impl Backlog {
     pub(crate) fn new(
         kind: Kind,
-        era: Era,
+        era: FormatRules,
         definition: Arc<ConsumerDefinition>,
         start: ConsumerStart,
     ) -> Self {
@@ -100,7 +100,7 @@ impl Backlog {
     }
 
     /// Stores the consumer's new era and definition. Call [`Self::configure_lanes`] to apply new settings to the lanes.
-    pub(crate) fn set_rules(&mut self, era: Era, definition: Arc<ConsumerDefinition>) {
+    pub(crate) fn set_rules(&mut self, era: FormatRules, definition: Arc<ConsumerDefinition>) {
         let updates_lanes = era.updates_former_lanes() && !self.era.updates_former_lanes();
         (self.era, self.definition) = (era, definition);
         if let Some(lanes) = self.lanes.as_mut().filter(|_| updates_lanes) {
@@ -195,7 +195,7 @@ impl Backlog {
         }
     }
 
-    pub(crate) fn shift_deferrals(&mut self, shift: Shift) {
+    pub(crate) fn shift_deferrals(&mut self, shift: TimeShift) {
         if let Some(lanes) = &mut self.lanes {
             lanes.edit_all(|lane| lane.deferred_until_ms = shift.of_any(lane.deferred_until_ms));
         }

@@ -56,11 +56,11 @@ pub struct Holder {
     /// their delivery. The holder is told only about skips with a higher number.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
-    pub(crate) held: BTreeMap<u64, Held>,
+    pub(crate) held: BTreeMap<u64, HeldJob>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct HeldJob {
     pub offset: u64,
     /// The deadline set for this record. The effective deadline can be later, because a record never times out before
     /// the records that its holder received earlier.
@@ -93,7 +93,7 @@ wire! { Compact:
         node, address, extends, is_alone, silent_since_ms, held;
         worker
     }
-    struct Held { offset, due_ms, log_index }
+    struct HeldJob { offset, due_ms, log_index }
 }
 
 impl Holder {
@@ -171,12 +171,12 @@ impl Holder {
     }
 
     /// Returns the records in the order of their delivery, each with its deadline.
-    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (u64, Held)> {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (u64, HeldJob)> {
         self.held.iter().scan(0, |latest_ms, (delivery, held)| {
             *latest_ms = held.due_ms.max(*latest_ms);
             Some((
                 *delivery,
-                Held {
+                HeldJob {
                     due_ms: *latest_ms,
                     ..*held
                 },
@@ -350,7 +350,7 @@ impl Holders {
     }
 
     /// Adds a newly delivered job to the records of its holder.
-    pub(crate) fn hold(&mut self, job: &Pending, held: Held) {
+    pub(crate) fn hold(&mut self, job: &Pending, held: HeldJob) {
         self.edit(job.holder, |holder| {
             holder.held.insert(job.delivery, held);
             (holder.received, holder.remaining) = (holder.received + 1, holder.remaining - 1);

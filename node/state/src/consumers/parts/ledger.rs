@@ -66,12 +66,12 @@ pub(crate) struct Ledger {
     whole_from: u64,
 
     /// Collects the effects of the current change to the consumer, until `take_news` removes them.
-    news: News,
+    news: ChangeEffects,
 }
 
 /// The effects of one change of a consumer, to be reported to the topics and to the jobs' history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct News {
+pub(crate) struct ChangeEffects {
     /// The offset, the final state and the attempts of each job that has ended.
     pub ends: Vec<(u64, JobState, u64)>,
     /// The offsets of the dead letters that were redriven or dropped, and that no job needs any more.
@@ -82,7 +82,7 @@ pub(crate) struct News {
 
 /// A consumer's jobs that have not ended. The ledger needs them to compute how many jobs are gone.
 #[derive(Clone, Copy)]
-pub(crate) struct Unended<'a> {
+pub(crate) struct OpenJobs<'a> {
     pub backlog: &'a Backlog,
     /// The number of unended jobs outside the backlog: pending jobs that are not parked, plus messages that a NATS
     /// consumer has stopped redelivering.
@@ -92,7 +92,7 @@ pub(crate) struct Unended<'a> {
 
 /// The counts of ended jobs, by their final states.
 #[derive(Clone, Copy)]
-pub(crate) struct Ends {
+pub(crate) struct EndCounts {
     pub done: u64,
     pub cancelled: u64,
     pub lost: u64,
@@ -117,20 +117,20 @@ fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64
 
 impl Ledger {
     /// Creates the ledger of a consumer whose search began at the offset `first`. `dead` is its number of dead jobs.
-    pub(crate) fn open(dead: u64, first: u64, unended: Unended<'_>) -> Self {
+    pub(crate) fn open(dead: u64, first: u64, unended: OpenJobs<'_>) -> Self {
         let mut ledger = Self {
             dead,
             ..Self::default()
         };
         ledger.restart(unended);
         ledger.look_ahead(unended.backlog, unended.source);
-        (ledger.first, ledger.news) = (first, News::default());
+        (ledger.first, ledger.news) = (first, ChangeEffects::default());
         ledger
     }
 
     /// Resets the counters after the consumer was moved or its filter has changed.
-    pub(crate) fn restart(&mut self, unended: Unended<'_>) {
-        let Unended { backlog, source, .. } = unended;
+    pub(crate) fn restart(&mut self, unended: OpenJobs<'_>) {
+        let OpenJobs { backlog, source, .. } = unended;
         let (topic, position) = (source.topic, backlog.position(source));
         let cancelled = backlog
             .cancelled(source)
@@ -257,7 +257,7 @@ impl Ledger {
         self.news.letters.extend(letters);
     }
 
-    pub(crate) fn take_news(&mut self) -> News {
+    pub(crate) fn take_news(&mut self) -> ChangeEffects {
         std::mem::take(&mut self.news)
     }
 
@@ -273,11 +273,11 @@ impl Ledger {
     /// Returns the number of jobs that were deleted before their delivery, and are in no counter yet.
     fn gone(
         &self,
-        Unended {
+        OpenJobs {
             backlog,
             others,
             source,
-        }: Unended<'_>,
+        }: OpenJobs<'_>,
     ) -> i64 {
         let ahead = if self.is_quiet {
             0
@@ -291,7 +291,7 @@ impl Ledger {
     }
 
     /// Splits the count `gone` into `(lost jobs, cancelled jobs)`.
-    fn lost_and_cancelled(&self, gone: i64, unended: Unended<'_>) -> (u64, u64) {
+    fn lost_and_cancelled(&self, gone: i64, unended: OpenJobs<'_>) -> (u64, u64) {
         let gone = gone.max(0).cast_unsigned();
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
@@ -306,7 +306,7 @@ impl Ledger {
     }
 
     /// Counts each gone job (a job in no known state) as either lost or cancelled.
-    pub(crate) fn settle(&mut self, unended: Unended<'_>) {
+    pub(crate) fn settle(&mut self, unended: OpenJobs<'_>) {
         let gone = self.gone(unended);
         let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
         (self.lost, self.cancelled) = (self.lost + lost, self.cancelled + cancelled);
@@ -319,13 +319,13 @@ impl Ledger {
     }
 
     /// Counts the ended jobs by state. `open_letters` is the number of dead jobs that can still be redriven or dropped.
-    pub(crate) fn ends(&self, unended: Unended<'_>, dead: Option<&Topic>, open_letters: u64) -> Ends {
+    pub(crate) fn ends(&self, unended: OpenJobs<'_>, dead: Option<&Topic>, open_letters: u64) -> EndCounts {
         let (lost, cancelled) = self.lost_and_cancelled(self.gone(unended), unended);
         // If an open dead letter is deleted, its job counts as lost or cancelled.
         let deleted = self.dead.saturating_sub(open_letters);
         let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
         let lost_letters = deleted.min(all_lost.saturating_sub(self.letters_lost_before));
-        Ends {
+        EndCounts {
             done: self.done,
             cancelled: self.cancelled + cancelled + deleted - lost_letters,
             lost: self.lost + lost + lost_letters,

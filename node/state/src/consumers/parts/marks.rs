@@ -15,7 +15,7 @@ use crate::Topic;
 const MAX_MARKED_RANGES: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
+pub(crate) struct DeadLetterMarks {
     /// The [`Topic::created_index`] of the dead-letter topic to which the offsets belong.
     scope: u64,
     /// The marked ranges, as a map from the first offset to the last offset.
@@ -28,7 +28,7 @@ pub(crate) struct Marks {
     inherited: u64,
 }
 
-impl Marks {
+impl DeadLetterMarks {
     /// Returns the marks of a new consumer. All letters that are already in the topic `dead` count as inherited.
     pub(crate) fn inheriting(dead: &Topic) -> Self {
         Self {

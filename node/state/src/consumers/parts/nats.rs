@@ -5,7 +5,7 @@ mod turns;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::turns::Turns;
+pub(crate) use self::turns::NodeRotation;
 
 /// Maximum size of [`NatsState::kept`]. Beyond it, the oldest message counts as acknowledged.
 const MAX_KEPT: usize = 65_536;
@@ -19,7 +19,7 @@ pub struct NatsState {
     /// The cluster times of the last delivery and of the last acknowledgement. They are only for display.
     pub delivered_us: Option<i64>,
     pub acknowledged_us: Option<i64>,
-    pub turns: Turns,
+    pub turns: NodeRotation,
     kept: BTreeSet<u64>,
 }
 

@@ -13,9 +13,9 @@ use wiber_protocol::{
 };
 
 use self::{
-    answered::Answered,
+    answered::RecentAnswers,
     dismissal::Dismissal,
-    history::{History, Step},
+    history::{History, HistoryEvent},
     meter::Meter,
 };
 use crate::consumers::{
@@ -33,13 +33,13 @@ pub(crate) struct Observers {
     /// Statistics on the counts and durations of attempts.
     pub meter: Meter,
     /// The answer to each delivery.
-    pub answered: Answered,
+    pub answered: RecentAnswers,
     pub dismissal: Dismissal,
 }
 
 /// A pending job, as the observers see it.
 #[derive(Clone, Copy)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct ObservedJob<'a> {
     pub offset: u64,
     pub job: &'a Pending,
     /// The name of the job's lane, if the consumer has lanes.
@@ -48,8 +48,8 @@ pub(crate) struct Seen<'a> {
 
 impl Observers {
     /// Records `transition` in the events, the history and the meter. Call it before the job is changed.
-    pub(crate) fn note(&mut self, transition: Transition<'_>, seen: Seen<'_>, context: &Context<'_>) {
-        let Seen { offset, job, .. } = seen;
+    pub(crate) fn note(&mut self, transition: Transition<'_>, seen: ObservedJob<'_>, context: &Context<'_>) {
+        let ObservedJob { offset, job, .. } = seen;
         let (date_ms, holder) = (context.date_ms, job.holder);
         let step = match transition {
             Transition::Delivered { holder: next, .. } => {
@@ -112,7 +112,7 @@ impl Observers {
     }
 
     /// Adds a step to the history and the meter.
-    pub(crate) fn add_step(&mut self, kind: StepKind, seen: Seen<'_>, context: &Context<'_>) -> &mut Step {
+    pub(crate) fn add_step(&mut self, kind: StepKind, seen: ObservedJob<'_>, context: &Context<'_>) -> &mut HistoryEvent {
         self.meter
             .note(kind, (seen.offset, seen.job), context.date_ms, seen.lane);
         self.history.add(kind, seen.offset, Some(seen.job), context)
@@ -120,7 +120,7 @@ impl Observers {
 
     /// Records the timeout of a NATS message after the fact. No code runs at its deadline, so the timeout is noticed
     /// only at the message's next transition.
-    fn note_unseen_timeout(&mut self, seen: Seen<'_>, context: &Context<'_>) {
+    fn note_unseen_timeout(&mut self, seen: ObservedJob<'_>, context: &Context<'_>) {
         let job = seen.job;
         if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {
             let step = self.add_step(StepKind::TimedOut, seen, context);

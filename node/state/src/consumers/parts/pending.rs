@@ -16,8 +16,8 @@ use wiber_protocol::{
 use crate::{
     DeliveryTerms, Invariant,
     consumers::{
-        compat::Era,
-        job::{Failure, Fate, Pending, Place, Rare, Steps},
+        compat::FormatRules,
+        job::{Failure, EndReason, Pending, PendingPlace, RareFields, StepUse},
     },
     mutant,
     paged::{Paged, PagedSet},
@@ -26,7 +26,7 @@ use crate::{
 /// Pairs of a due time and an offset, the earliest first.
 pub(crate) type Schedule = PagedSet<(u64, u64)>;
 
-/// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each variant has a [`Schedule`].
+/// What a job in [`PendingPlace::Waiting`] or [`PendingPlace::Watched`] waits for. Each variant has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// The job waits for its next delivery, which may go to any holder.
@@ -37,7 +37,7 @@ pub(crate) enum Wait {
     Letter,
     /// The job is cancelled or its record is deleted ([`Pending::fate`]). It ends when it becomes due.
     End,
-    /// The job runs without a holder ([`Place::Watched`]). Its attempt ends when it becomes due.
+    /// The job runs without a holder ([`PendingPlace::Watched`]). Its attempt ends when it becomes due.
     Deadline,
     /// The job sleeps, and is woken when it becomes due.
     Sleep,
@@ -72,7 +72,7 @@ impl Tally {
         change(&mut self.states[state as usize], 1);
         change(
             &mut self.held,
-            (state == JobState::Running && pending.place == Place::Held).into(),
+            (state == JobState::Running && pending.place == PendingPlace::Held).into(),
         );
         change(&mut self.at_workers, pending.is_at_worker().into());
         change(&mut self.sleeping, pending.is_asleep().into());
@@ -91,7 +91,7 @@ impl Tally {
 /// The pending jobs and their indexes. Dereferences to the map from offsets to jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingJobs {
-    era: Era,
+    era: FormatRules,
     max_attempts: Option<u64>,
     all: Paged<u64, Pending>,
     tally: Tally,
@@ -100,7 +100,7 @@ pub(crate) struct PendingJobs {
     parked: BTreeSet<u64>,
     /// The jobs for which [`Pending::sleeps_with_key`] holds.
     locked_sleepers: PagedSet<u64>,
-    /// The number of redriven or parked jobs that refer to a dead letter through [`Rare::copy`].
+    /// The number of redriven or parked jobs that refer to a dead letter through [`RareFields::copy`].
     copies: u64,
 }
 
@@ -113,7 +113,7 @@ impl Deref for PendingJobs {
 }
 
 impl PendingJobs {
-    pub(crate) fn new(era: Era, max_attempts: Option<u64>) -> Self {
+    pub(crate) fn new(era: FormatRules, max_attempts: Option<u64>) -> Self {
         Self {
             era,
             max_attempts,
@@ -198,12 +198,12 @@ impl PendingJobs {
 
     /// Sets `era`, which selects the rules of a log format, and the limit of attempts. The caller must first remove
     /// every job that would move to another schedule.
-    pub(crate) fn set_rules(&mut self, era: Era, max_attempts: Option<u64>) {
+    pub(crate) fn set_rules(&mut self, era: FormatRules, max_attempts: Option<u64>) {
         (self.era, self.max_attempts) = (era, max_attempts);
     }
 
     fn wait_of(&self, job: &Pending) -> Wait {
-        if job.place == Place::Watched {
+        if job.place == PendingPlace::Watched {
             Wait::Deadline
         } else if job.fate.is_some() {
             Wait::End
@@ -211,7 +211,7 @@ impl PendingJobs {
             Wait::Sleep
         } else if self.era.has_receipts() && self.is_exhausted(job) {
             Wait::Letter
-        } else if job.steps == Steps::SetAside {
+        } else if job.steps == StepUse::SetAside {
             Wait::KnowingWorker
         } else if job.is_isolated() {
             Wait::Alone
@@ -224,11 +224,11 @@ impl PendingJobs {
     pub(crate) fn tidy(&self, job: &mut Pending) {
         self.era.reduce(job);
         // Take the job out of its lane's due jobs if it can no longer be delivered.
-        if job.place == Place::Due && (job.fate.is_some() || self.is_exhausted(job)) {
-            job.place = Place::Waiting;
+        if job.place == PendingPlace::Due && (job.fate.is_some() || self.is_exhausted(job)) {
+            job.place = PendingPlace::Waiting;
         }
         // A cancelled or deleted job ends at once, unless a worker still has it.
-        if job.fate.is_some() && !job.is_at_worker() && job.place == Place::Waiting {
+        if job.fate.is_some() && !job.is_at_worker() && job.place == PendingPlace::Waiting {
             job.due_ms = 0;
         }
         job.drop_empty_fields();
@@ -242,12 +242,12 @@ impl PendingJobs {
             self.locked_sleepers.insert(offset);
         }
         match job.place {
-            Place::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
-            Place::Waiting | Place::Watched => {
+            PendingPlace::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
+            PendingPlace::Waiting | PendingPlace::Watched => {
                 self.schedules[self.wait_of(&job) as usize].insert((job.due_ms, offset));
             }
-            Place::Parked => _ = self.parked.insert(offset),
-            Place::Held | Place::Queued | Place::Due => {}
+            PendingPlace::Parked => _ = self.parked.insert(offset),
+            PendingPlace::Held | PendingPlace::Queued | PendingPlace::Due => {}
         }
         self.all.insert(offset, job);
     }
@@ -260,11 +260,11 @@ impl PendingJobs {
             self.locked_sleepers.remove(&offset);
         }
         match job.place {
-            Place::Waiting | Place::Watched => {
+            PendingPlace::Waiting | PendingPlace::Watched => {
                 self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset));
             }
-            Place::Parked => _ = self.parked.remove(&offset),
-            Place::Held | Place::Queued | Place::Due => {}
+            PendingPlace::Parked => _ = self.parked.remove(&offset),
+            PendingPlace::Held | PendingPlace::Queued | PendingPlace::Due => {}
         }
         Some(job)
     }
@@ -286,7 +286,7 @@ impl PendingJobs {
 
     /// Returns whether rebuilding the schedules and counters from the jobs, `era` and `max_attempts` gives the same
     /// values.
-    pub(crate) fn is_consistent(&self, era: Era, max_attempts: Option<u64>) -> bool {
+    pub(crate) fn is_consistent(&self, era: FormatRules, max_attempts: Option<u64>) -> bool {
         let mut rebuilt = Self::new(era, max_attempts);
         for (offset, job) in self.all.iter() {
             let mut job = job.clone();
@@ -299,12 +299,12 @@ impl PendingJobs {
                 == self
                     .all
                     .values()
-                    .filter(|job| matches!(job.place, Place::Waiting | Place::Watched))
+                    .filter(|job| matches!(job.place, PendingPlace::Waiting | PendingPlace::Watched))
                     .count()
     }
 }
 
-wire! { Compact: enum Place [Waiting, Held, Queued, Parked, Due, Watched] }
+wire! { Compact: enum PendingPlace [Waiting, Held, Queued, Parked, Due, Watched] }
 
 const FAILURES: [Option<Failure>; 8] = [
     None,
@@ -316,13 +316,13 @@ const FAILURES: [Option<Failure>; 8] = [
     Some(Failure::Sleeping),
     Some(Failure::Woken),
 ];
-const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
+const FATES: [Option<EndReason>; 4] = [None, Some(EndReason::Cancelled), Some(EndReason::Purged), Some(EndReason::Lost)];
 /// A flag in the byte that encodes a job's failure and fate. If it is set, the encoding also has the job's `terms`.
 const HAS_TERMS: u8 = 32;
 /// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in
 /// those bits of its failure byte.
 const PER_STEPS: u8 = 64;
-const STEPS: [Steps; 3] = [Steps::None, Steps::Stored, Steps::SetAside];
+const STEPS: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
 
 /// Encodes and decodes the pending jobs. Log format 2 stores only what `put_base` writes. Later formats also store what
 /// `put_rest` writes.
@@ -381,7 +381,7 @@ impl PendingJobs {
                 delivery: reader.varint("delivery")?,
                 holder: reader.varint("holder")?,
                 losses: reader.u8("losses")?,
-                rare: Rare {
+                rare: RareFields {
                     key: reader.get("locked key")?,
                     error: reader.get("worker's error")?,
                     copy: reader.option("dead letter")?,

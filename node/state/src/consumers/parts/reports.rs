@@ -10,7 +10,7 @@ use wiber_protocol::{
 
 use super::holders::Holders;
 use crate::consumers::{
-    job::{Fate, Pending},
+    job::{EndReason, Pending},
     transition::Transition,
 };
 
@@ -92,7 +92,7 @@ impl JobEvent {
             Transition::Crashed { .. } | Transition::Overdue => {
                 Self::AttemptEnded(AttemptOutcome::WorkerLost)
             }
-            Transition::Doomed(Fate::Cancelled) => Self::Doomed,
+            Transition::Doomed(EndReason::Cancelled) => Self::Doomed,
             Transition::Dead { letter, .. } => Self::Dead { letter },
             Transition::Unparked => Self::Unparked,
             // No event is made here when a job is done, cancelled or lost. The ledger reports those ends, because it

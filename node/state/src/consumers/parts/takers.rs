@@ -10,7 +10,7 @@ use super::holders::{Holder, Holders};
 /// A round-robin queue of `(holder number, free capacity)`. The holders in `next` come first, then the members that are
 /// not looked up yet, then those in `served`.
 #[derive(Default)]
-pub(crate) struct Takers {
+pub(crate) struct FreeHolders {
     next: VecDeque<(u64, u64)>,
     /// The number of ready members that are not looked up yet. The lookup continues after the member `after`, and skips
     /// `left_out`.
@@ -22,7 +22,7 @@ pub(crate) struct Takers {
     pub room: u64,
 }
 
-impl Takers {
+impl FreeHolders {
     pub(crate) fn of(listed: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let next: VecDeque<_> = listed.into_iter().filter(|(_, capacity)| *capacity > 0).collect();
         Self {

@@ -11,7 +11,7 @@ use wiber_protocol::{
 use crate::consumers::{
     consumer::Consumer,
     context::{Context, Source},
-    job::{Failure, Pending, Place},
+    job::{Failure, Pending, PendingPlace},
     key::Kind,
     transition::Transition,
 };
@@ -121,13 +121,13 @@ impl Consumer {
                 // If the holder still has the job, extend only the holder's deadlines and leave the job unchanged. Do
                 // the same if the holder has already nacked the job, because a late extension must not overwrite the
                 // nack's delay.
-                if job.place == Place::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
+                if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
                     let (holder, delivery) = (job.holder, job.delivery);
                     self.holders.note_answer(holder, delivery, due_ms);
                     return false;
                 }
                 let is_late = matches!(job.failure, Some(Failure::Timeout | Failure::MemberLeft));
-                if is_late && job.holder > 0 && job.place != Place::Queued && self.era.revives_late_jobs() {
+                if is_late && job.holder > 0 && job.place != PendingPlace::Queued && self.era.revives_late_jobs() {
                     Transition::Revived { due_ms }
                 } else {
                     Transition::Extended { due_ms }

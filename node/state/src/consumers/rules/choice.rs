@@ -21,7 +21,7 @@ use crate::{
             backlog::{Pick, Plan, plan_steps},
             pending::Wait,
         },
-        room::{LaneRoom, Room},
+        room::{LaneRoom, SharedCapacity},
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -35,7 +35,7 @@ const MOST_IN_LANES: usize = 16_384;
 
 /// Which jobs a receiver may get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum EligibleJobs {
     /// New jobs and retries.
     Any,
     New,
@@ -44,23 +44,23 @@ pub(crate) enum Takes {
 
 /// The limits on the jobs that one call of `choose` or `plan` may select.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ChoiceLimits {
     pub count: u64,
     /// The search for new records may start at this offset, because the caller has found none at lower offsets.
     pub skip_to: u64,
     pub(crate) max_bytes: u64,
-    pub(crate) takes: Takes,
+    pub(crate) takes: EligibleJobs,
     /// If true, a NATS consumer examines fewer records per search when its filters are expensive to match.
     pub(crate) weighs_filters: bool,
 }
 
-impl Wanted {
+impl ChoiceLimits {
     pub fn records(count: u64, skip_to: u64) -> Self {
         Self {
             count,
             skip_to,
             max_bytes: PLAN_BYTES,
-            takes: Takes::Any,
+            takes: EligibleJobs::Any,
             weighs_filters: true,
         }
     }
@@ -68,7 +68,7 @@ impl Wanted {
 
 /// The result of `Consumer::choose`. The jobs themselves go to its callback.
 #[derive(Default)]
-pub(crate) struct Chosen {
+pub(crate) struct ChosenJobs {
     /// Whether calling `choose` again right away could find more jobs.
     pub has_more: bool,
     /// `(offset, attempts)` of each job that has used up its attempts. Used only in log format 2, where these jobs do
@@ -76,7 +76,7 @@ pub(crate) struct Chosen {
     pub exhausted: Vec<(u64, u64)>,
 }
 
-enum Next {
+enum NextChoice {
     Job(u64, LaneId),
     /// The caller must choose again, for example because the work budget has run out or the lanes are about to be
     /// removed.
@@ -89,11 +89,11 @@ impl Consumer {
     /// and return true. For an isolated job only, `take` may return false, and then no further job is chosen.
     pub(crate) fn choose(
         &mut self,
-        wanted: Wanted,
+        wanted: ChoiceLimits,
         context: &mut Context<'_>,
         mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
-    ) -> Chosen {
-        if wanted.takes == Takes::Isolated {
+    ) -> ChosenJobs {
+        if wanted.takes == EligibleJobs::Isolated {
             let mut left = wanted.count;
             while left > 0
                 && let Some(offset) = self.next_isolated(context)
@@ -101,9 +101,9 @@ impl Consumer {
             {
                 left -= 1;
             }
-            Chosen::default()
+            ChosenJobs::default()
         } else if self.backlog.has_lanes() {
-            Chosen {
+            ChosenJobs {
                 has_more: self.choose_by_lanes(wanted, context, take),
                 exhausted: Vec::new(),
             }
@@ -114,7 +114,7 @@ impl Consumer {
 
     /// Returns what [`Self::choose`] would do at `now_ms`, ignoring isolated jobs. With lanes, the result is only an
     /// estimate.
-    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: Room) -> Plan {
+    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: ChoiceLimits, room: SharedCapacity) -> Plan {
         let (pending, mut plan) = (self.pending(), self.backlog.empty_plan(wanted.skip_to, source));
         if self.is_halted(now_ms) {
             return plan;
@@ -125,7 +125,7 @@ impl Consumer {
                 .foresee(&mut plan, most, takes_new, pending, now_ms, source);
             return plan;
         }
-        let most_retries = if wanted.takes == Takes::Any {
+        let most_retries = if wanted.takes == EligibleJobs::Any {
             plan_steps()
         } else {
             0
@@ -161,10 +161,10 @@ impl Consumer {
 
     fn choose_by_plan(
         &mut self,
-        wanted: Wanted,
+        wanted: ChoiceLimits,
         context: &mut Context<'_>,
         mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
-    ) -> Chosen {
+    ) -> ChosenJobs {
         let (source, is_group) = (context.source, self.kind == Kind::Group);
         let (plan, start) = (
             self.plan(source, context.now_ms, wanted, context.room),
@@ -198,7 +198,7 @@ impl Consumer {
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
-        Chosen {
+        ChosenJobs {
             has_more: has_room && (plan.is_unfinished || plan.has_other_effects()),
             exhausted,
         }
@@ -217,7 +217,7 @@ impl Consumer {
     /// Implements `choose` for a consumer with lanes. Returns whether another call could find more jobs.
     fn choose_by_lanes(
         &mut self,
-        wanted: Wanted,
+        wanted: ChoiceLimits,
         context: &mut Context<'_>,
         mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
     ) -> bool {
@@ -230,10 +230,10 @@ impl Consumer {
             if taken >= wanted.count || bytes >= wanted.max_bytes {
                 return false;
             }
-            let (offset, lane) = match self.next_in_lanes(wanted.takes == Takes::Any, &mut steps, context) {
-                Next::Job(offset, lane) => (offset, lane),
-                Next::Unfinished => return true,
-                Next::Nothing => return false,
+            let (offset, lane) = match self.next_in_lanes(wanted.takes == EligibleJobs::Any, &mut steps, context) {
+                NextChoice::Job(offset, lane) => (offset, lane),
+                NextChoice::Unfinished => return true,
+                NextChoice::Nothing => return false,
             };
             if wanted.max_bytes < u64::MAX {
                 bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
@@ -245,11 +245,11 @@ impl Consumer {
     }
 
     /// Chooses one job. `takes_due` says whether it may be a redelivery.
-    fn next_in_lanes(&mut self, takes_due: bool, steps: &mut usize, context: &Context<'_>) -> Next {
+    fn next_in_lanes(&mut self, takes_due: bool, steps: &mut usize, context: &Context<'_>) -> NextChoice {
         let (source, now_ms) = (context.source, context.now_ms);
         while !self.is_halted(now_ms) {
             if !self.tend_lanes(steps, context) || *steps == 0 || self.backlog.can_drop_lanes() {
-                return Next::Unfinished;
+                return NextChoice::Unfinished;
             }
             if self.allowance(now_ms) == 0 {
                 break;
@@ -259,7 +259,7 @@ impl Consumer {
                 .pick(takes_due, self.lane_room(context.room), steps, now_ms, source)
             {
                 Pick::Nothing => break,
-                Pick::Unfinished => return Next::Unfinished,
+                Pick::Unfinished => return NextChoice::Unfinished,
                 Pick::Again => {}
                 Pick::Due(offset, _) if source.size_of(offset, self.copy_of(offset)).is_none() => {
                     self.abandon(offset, context);
@@ -267,15 +267,15 @@ impl Consumer {
                 }
                 Pick::Due(offset, _) if self.pending()[&offset].is_isolated() => {
                     self.pass(offset, Transition::Returned, context);
-                    return Next::Unfinished;
+                    return NextChoice::Unfinished;
                 }
                 Pick::New(offset, lane) | Pick::Due(offset, lane) => {
                     self.backlog.pass_turn(lane);
-                    return Next::Job(offset, lane);
+                    return NextChoice::Job(offset, lane);
                 }
             }
         }
-        Next::Nothing
+        NextChoice::Nothing
     }
 
     /// Moves the due retries into their lanes. Also reopens each lane that is no longer deferred or blocked by its rate
@@ -328,7 +328,7 @@ impl Consumer {
         self.backlog.allowance(self.pending(), now_ms)
     }
 
-    pub(crate) fn lane_room(&self, room: Room) -> LaneRoom {
+    pub(crate) fn lane_room(&self, room: SharedCapacity) -> LaneRoom {
         room.for_lanes(self.load(), self.definition.max_pending)
     }
 

@@ -11,10 +11,10 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::{Context, Source},
-        job::Place,
+        job::PendingPlace,
         key::{Key, Kind},
         parts::{
-            ledger::{Ledger, Unended},
+            ledger::{Ledger, OpenJobs},
             pending::Wait,
             reports::{JobEvent, Report},
         },
@@ -87,15 +87,15 @@ impl Consumer {
         self.edit_ledger(source, Ledger::settle);
     }
 
-    fn edit_ledger(&mut self, source: Source<'_>, change: impl FnOnce(&mut Ledger, Unended<'_>)) {
+    fn edit_ledger(&mut self, source: Source<'_>, change: impl FnOnce(&mut Ledger, OpenJobs<'_>)) {
         if let Some(mut ledger) = self.ledger.take() {
             change(&mut ledger, self.unended(source));
             self.ledger = Some(ledger);
         }
     }
 
-    fn unended<'a>(&'a self, source: Source<'a>) -> Unended<'a> {
-        Unended {
+    fn unended<'a>(&'a self, source: Source<'a>) -> OpenJobs<'a> {
+        OpenJobs {
             backlog: &self.backlog,
             others: self.pending_count() - self.parked_count() + self.given_up_count(),
             source,
@@ -201,7 +201,7 @@ impl Consumer {
         let due = self.pending().due(Wait::Retry, now_ms).take(MOST_VISITS);
         let pending = due.map(|offset| &self.pending()[&offset]);
         pending
-            .filter(|of| of.place == Place::Waiting && of.state() == JobState::Running)
+            .filter(|of| of.place == PendingPlace::Waiting && of.state() == JobState::Running)
             .count() as u64
     }
 }

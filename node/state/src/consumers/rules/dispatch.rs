@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use wiber_protocol::{group_report::GroupEventKind as Event, job::WorkerInfo, work_op::Joiner};
 
-use super::choice::{Takes, Wanted};
+use super::choice::{EligibleJobs, ChoiceLimits};
 use crate::consumers::{
     consumer::{Consumer, Receiver},
     context::Context,
-    job::Steps,
-    parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::Takers},
+    job::StepUse,
+    parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::FreeHolders},
 };
 
 /// A grace period for a group's only worker, in acknowledgement timeouts. During this period, a silent worker still
@@ -82,9 +82,9 @@ impl Consumer {
         let emptying = self.hand_out_isolated(has_other_worker, context);
         let awaited = emptying.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
         self.reserve_lane_of(awaited, true);
-        let ready = Takers::of_ready(&self.holders, emptying);
+        let ready = FreeHolders::of_ready(&self.holders, emptying);
         let mut again_ms = self
-            .hand_out(ready, Takes::Any, u64::MAX, context)
+            .hand_out(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
         // The responsive workers cannot run the jobs with steps. These jobs would wait for ever if a silent member got none.
@@ -94,7 +94,7 @@ impl Consumer {
                 let next_ms = self
                     .redelivery_paused_until_ms(now_ms, |member| member.knows_steps() && member.is_silent())
                     .or_else(|| {
-                        self.hand_out(silent, Takes::Any, u64::MAX, context)
+                        self.hand_out(silent, EligibleJobs::Any, u64::MAX, context)
                             .then_some(now_ms)
                     });
                 again_ms = earliest([again_ms, next_ms]);
@@ -105,9 +105,9 @@ impl Consumer {
         if !silent.is_empty() {
             let paused_ms = self.redelivery_paused_until_ms(now_ms, |_| true);
             let takes = if has_other_worker || paused_ms.is_some() {
-                Takes::New
+                EligibleJobs::New
             } else {
-                Takes::Any
+                EligibleJobs::Any
             };
             let more_ms = self.hand_out(silent, takes, u64::MAX, context).then_some(now_ms);
             again_ms = earliest([again_ms, paused_ms, more_ms, pulled_until_ms]);
@@ -140,13 +140,13 @@ impl Consumer {
         has_other_worker: bool,
         now_ms: u64,
         is_wanted: fn(&Holder) -> bool,
-    ) -> Takers {
+    ) -> FreeHolders {
         let members = self
             .holders
             .silent()
             .filter(|(number, member)| Some(*number) != emptying && !member.extends && is_wanted(member));
         let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
-        Takers::of(members.map(|(number, member)| {
+        FreeHolders::of(members.map(|(number, member)| {
             let is_probed = (member.silent_since_ms)
                 .is_some_and(|since_ms| has_other_worker || now_ms >= since_ms + batch_ms);
             (number, member.capacity(if is_probed { 1 } else { u64::MAX }))
@@ -193,10 +193,10 @@ impl Consumer {
         let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
         self.holders.name_worker(token, worker);
         let received = |of: &Self| of.holders.get(number).map_or(0, |holder| holder.received);
-        let max_bytes = Wanted::records(max, 0).max_bytes;
-        self.hand_out(Takers::of([(number, 1)]), Takes::Isolated, max_bytes, context);
+        let max_bytes = ChoiceLimits::records(max, 0).max_bytes;
+        self.hand_out(FreeHolders::of([(number, 1)]), EligibleJobs::Isolated, max_bytes, context);
         if received(self) == 0 {
-            self.hand_out(Takers::of([(number, max)]), Takes::Any, max_bytes, context);
+            self.hand_out(FreeHolders::of([(number, max)]), EligibleJobs::Any, max_bytes, context);
         }
         let count = received(self);
         if count == 0 {
@@ -208,9 +208,9 @@ impl Consumer {
     /// Gives isolated jobs to idle members. If no member is idle, reserves a member for the waiting job and returns
     /// that member's number. The caller must give this member no further jobs, so that it becomes idle.
     fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
-        let wanted = Wanted {
-            takes: Takes::Isolated,
-            ..Wanted::records(u64::MAX, 0)
+        let wanted = ChoiceLimits {
+            takes: EligibleJobs::Isolated,
+            ..ChoiceLimits::records(u64::MAX, 0)
         };
         let mut emptying = None;
         self.choose(wanted, context, |group, offset, lane, context| {
@@ -243,12 +243,12 @@ impl Consumer {
     /// Only a pull needs `max_bytes`, because a member reads its jobs page by page.
     fn hand_out(
         &mut self,
-        mut free: Takers,
-        takes: Takes,
+        mut free: FreeHolders,
+        takes: EligibleJobs,
         max_bytes: u64,
         context: &mut Context<'_>,
     ) -> bool {
-        let recalls = takes != Takes::New
+        let recalls = takes != EligibleJobs::New
             && self.has_set_aside(context.now_ms)
             && free.have_room_for_steps(&self.holders);
         if recalls {
@@ -259,16 +259,16 @@ impl Consumer {
         let mut set_aside = 0;
         while set_aside < MOST_SET_ASIDE {
             let (wanted, before) = (
-                Wanted {
+                ChoiceLimits {
                     max_bytes,
                     takes,
-                    ..Wanted::records(free.room, 0)
+                    ..ChoiceLimits::records(free.room, 0)
                 },
                 set_aside,
             );
             let chosen = self.choose(wanted, context, |group, offset, lane, context| {
                 let job = group.pending().get(&offset);
-                let has_steps = job.is_some_and(|job| job.steps != Steps::None);
+                let has_steps = job.is_some_and(|job| job.steps != StepUse::None);
                 if let Some(number) = free.take(&group.holders, job.map(|job| job.holder), has_steps) {
                     group.deliver(offset, lane, Receiver::Holder(number), context);
                 } else {

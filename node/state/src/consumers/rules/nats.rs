@@ -11,7 +11,7 @@ use wiber_protocol::{
     stream_op::{Ack, AckPolicy, ConsumerDefinition, DeliveryRequest},
 };
 
-use super::choice::Wanted;
+use super::choice::ChoiceLimits;
 use crate::{
     consumers::{
         consumer::{Consumer, Grant, Receiver},
@@ -21,7 +21,7 @@ use crate::{
         parts::pending::Wait,
         transition::Transition,
     },
-    topic::Work,
+    topic::WorkBudget,
 };
 
 /// Maximum number of messages that a consumer gives up while one log entry is applied.
@@ -61,9 +61,9 @@ impl Consumer {
         record: &Record,
         context: &mut Context<'_>,
     ) -> Delivery {
-        let wanted = Wanted {
+        let wanted = ChoiceLimits {
             weighs_filters: self.era.weighs_all_work(),
-            ..Wanted::records(request.count, request.skip_to)
+            ..ChoiceLimits::records(request.count, request.skip_to)
         };
         let mut grants = Vec::new();
         let chosen = self.choose(wanted, context, |consumer, offset, lane, context| {
@@ -462,7 +462,7 @@ impl Consumer {
     pub(crate) fn forget_deleted(
         &mut self,
         first: u64,
-        work: &mut Work,
+        work: &mut WorkBudget,
         context: &Context<'_>,
     ) -> Option<u64> {
         let mut next = first;
@@ -472,7 +472,7 @@ impl Consumer {
                 .into_iter()
                 .chain(self.nats.kept().range(next..).next())
                 .min()?;
-            if !work.take(2 * Work::SEARCH) {
+            if !work.take(2 * WorkBudget::SEARCH) {
                 return Some(offset);
             }
             if self.minds(offset) && context.source.topic.next_stored(offset) != Some(offset) {

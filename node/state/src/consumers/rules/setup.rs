@@ -13,12 +13,12 @@ use wiber_protocol::{
 use crate::{
     GroupState, Offsets, Table, Topics,
     consumers::{
-        compat::Era,
+        compat::FormatRules,
         consumer::Consumer,
         context::Context,
-        job::{Pending, Place},
+        job::{Pending, PendingPlace},
         key::{Key, Kind},
-        parts::marks::Marks,
+        parts::marks::DeadLetterMarks,
         transition::Transition,
     },
 };
@@ -66,7 +66,7 @@ pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) 
 
 impl Consumer {
     /// Creates a group that starts at `offset`. The group has no ledger until [`Self::open`] is called.
-    pub(crate) fn new_group(origin: Origin, era: Era, definition: ConsumerDefinition, offset: u64) -> Self {
+    pub(crate) fn new_group(origin: Origin, era: FormatRules, definition: ConsumerDefinition, offset: u64) -> Self {
         let start = ConsumerStart {
             offset,
             newest_below: 0,
@@ -84,7 +84,7 @@ impl Consumer {
             .knows_own_letters()
             .then(|| topics.get(&key.dead_topic()));
         if let Some(dead) = dead.flatten() {
-            self.marks = Marks::inheriting(dead);
+            self.marks = DeadLetterMarks::inheriting(dead);
         }
         self.open_ledger(key, topics);
         if key.is_queue() && topics.table(&key.topic).is_some_and(Table::has_priorities) {
@@ -99,7 +99,7 @@ impl Consumer {
         let highest = old.highest().max(old.next_offset() - 1);
         let mut group = Self::new_group(
             origin,
-            Era::Format3,
+            FormatRules::Format3,
             changed(None, &changes_of(old.settings)),
             highest + 1,
         );
@@ -168,7 +168,7 @@ impl Consumer {
             self.pass(offset, Transition::Returned, context);
         }
         let (mut redriven, mut settled) = (Vec::new(), Vec::new());
-        for (&offset, pending) in self.pending().iter().filter(|(_, of)| of.place != Place::Parked) {
+        for (&offset, pending) in self.pending().iter().filter(|(_, of)| of.place != PendingPlace::Parked) {
             let Some(copy) = pending.copy else { continue };
             let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
             if !is_ahead && offset <= source.topic.high_watermark && !pending.is_cancelled() {

@@ -15,7 +15,7 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::{Context, Source},
-        job::{Fate, Pending, Place},
+        job::{EndReason, Pending, PendingPlace},
         key::Kind,
         parts::reports::{JobEvent, Report},
         transition::Transition,
@@ -33,14 +33,14 @@ impl Consumer {
         }
         let is_retrying = |job: &&Pending| {
             (job.state() == JobState::Retrying && !job.is_asleep())
-                || (mutant::is_broken(Mutant::RunTakesRunningJob) && job.place == Place::Held)
+                || (mutant::is_broken(Mutant::RunTakesRunningJob) && job.place == PendingPlace::Held)
         };
         let mut count = 0;
         for offset in offsets.iter().collect::<BTreeSet<_>>() {
             let Some(job) = self.pending().get(offset).filter(is_retrying) else {
                 continue;
             };
-            if job.place != Place::Due {
+            if job.place != PendingPlace::Due {
                 let due_ms = job.due_ms.min(context.now_ms);
                 self.pass(*offset, Transition::Rescheduled { due_ms }, context);
             }
@@ -78,9 +78,9 @@ impl Consumer {
             self.backlog.cancel(offset);
         }
         for offset in offsets {
-            let is_open = |job: &&Pending| job.place != Place::Parked && !job.is_cancelled();
+            let is_open = |job: &&Pending| job.place != PendingPlace::Parked && !job.is_cancelled();
             let transition = match self.pending().get(&offset).filter(is_open) {
-                Some(job) if job.is_at_worker() => Transition::Doomed(Fate::Cancelled),
+                Some(job) if job.is_at_worker() => Transition::Doomed(EndReason::Cancelled),
                 Some(_) => Transition::Ended(JobState::Cancelled),
                 None => continue,
             };
@@ -92,7 +92,7 @@ impl Consumer {
 
     /// Returns the fate (cancelled, purged or lost) of the pending job at `offset`, whose record has been deleted.
     /// Returns `None` if no such job is pending.
-    pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<Fate> {
+    pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<EndReason> {
         let job = self.pending().get(&offset)?;
         Some(job.fate.unwrap_or_else(|| source.fate_of(offset, job.copy)))
     }
@@ -130,7 +130,7 @@ impl Consumer {
     pub(crate) fn purge(&mut self, offsets: &[u64], context: &Context<'_>) {
         for offset in offsets {
             let fate = self.pending().get(offset).and_then(|job| job.fate);
-            self.pass(*offset, Transition::Doomed(fate.unwrap_or(Fate::Purged)), context);
+            self.pass(*offset, Transition::Doomed(fate.unwrap_or(EndReason::Purged)), context);
         }
         self.lose(offsets, context);
     }

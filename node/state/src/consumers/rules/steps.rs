@@ -12,7 +12,7 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::Context,
-        job::{Failure, Place, Steps},
+        job::{Failure, PendingPlace, StepUse},
         key::Key,
         parts::{holders::Holder, pending::Wait},
         transition::Transition,
@@ -104,7 +104,7 @@ impl Consumer {
     pub fn has_steps(&self, offset: u64) -> bool {
         self.pending()
             .get(&offset)
-            .is_some_and(|job| job.steps != Steps::None)
+            .is_some_and(|job| job.steps != StepUse::None)
     }
 
     /// Returns whether jobs are set aside for a worker that supports steps, and the consumer is neither paused nor
@@ -123,14 +123,14 @@ impl Consumer {
         let job = self.pending().get(&offset)?;
         job.key
             .as_deref()
-            .filter(|_| job.place != Place::Queued && !self.backlog.is_out_of_turn(offset))
+            .filter(|_| job.place != PendingPlace::Queued && !self.backlog.is_out_of_turn(offset))
     }
 
     pub(crate) fn holder_of(&self, offset: u64) -> Option<&Holder> {
         self.holders.get(
             self.pending()
                 .get(&offset)
-                .filter(|job| job.place == Place::Held)?
+                .filter(|job| job.place == PendingPlace::Held)?
                 .holder,
         )
     }
@@ -177,7 +177,7 @@ impl Consumer {
             (
                 self.pending().get(&offset).map_or_else(
                     || own_key.is_some_and(|key| self.backlog.is_locked(key)),
-                    |job| job.place == Place::Queued,
+                    |job| job.place == PendingPlace::Queued,
                 ),
                 "waits for the earlier jobs of its key, because its queue has the order key",
             ),

@@ -36,7 +36,7 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::Context,
-        parts::{holders::Held, pending::Wait},
+        parts::{holders::HeldJob, pending::Wait},
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -52,7 +52,7 @@ impl Consumer {
         while let Some((due_ms, number)) = self.holders.next_deadline()
             && due_ms <= context.now_ms
             && let Some(holder) = self.holders.get(number)
-            && let Some(&Held { offset, .. }) = holder.held.values().next()
+            && let Some(&HeldJob { offset, .. }) = holder.held.values().next()
         {
             let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
             let attempts = self.attempts(offset);
@@ -155,7 +155,7 @@ impl Consumer {
             );
             (self.observers.events).note_member(date_ms, Event::Left, number, address, &offsets);
         }
-        for (delivery, Held { offset, due_ms, .. }) in held {
+        for (delivery, HeldJob { offset, due_ms, .. }) in held {
             let transition = match parting {
                 _ if delivery > sent => Transition::Unsent,
                 _ if mutant::is_broken(Mutant::LeaveLosesRecords) => Transition::Ended(JobState::Done),

@@ -396,7 +396,7 @@ fn a_plan_offers_only_jobs_and_members_hear_only_of_lost_ones() {
     assert_eq!([case.take(1), case.take(1)].concat(), [1]);
     let plan = case
         .state
-        .plan(&Key::group("t", "g"), case.group(), 0, Wanted::records(9, 0));
+        .plan(&Key::group("t", "g"), case.group(), 0, ChoiceLimits::records(9, 0));
     assert_eq!(plan.offsets, [4]);
 
     let mut case = Case::with_lanes("abbaa", |group| group.lane_max_running = Some(Some(1)));

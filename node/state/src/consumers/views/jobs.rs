@@ -15,16 +15,16 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::Source,
-        job::{Failure, Pending, Place},
+        job::{Failure, Pending, PendingPlace},
         key::Key,
     },
 };
 
-/// Maximum number of offsets that one call of `Found::add` visits. This bounds the work of a listing step.
+/// Maximum number of offsets that one call of `FoundJobs::add` visits. This bounds the work of a listing step.
 const VISITS: usize = 8_192;
 
 /// The jobs that one step of a listing has found.
-struct Found {
+struct FoundJobs {
     state: Option<JobState>,
     limit: usize,
     jobs: BTreeMap<u64, ListedJob>,
@@ -32,7 +32,7 @@ struct Found {
     end: u64,
 }
 
-impl Found {
+impl FoundJobs {
     fn wants(&self, states: &[JobState]) -> bool {
         self.state.is_none_or(|state| states.contains(&state))
     }
@@ -85,7 +85,7 @@ impl Consumer {
         list: &mut Vec<ListedJob>,
     ) -> Option<u64> {
         let (source, first, end) = (self.source(key, topics), *offsets.start(), offsets.end() + 1);
-        let mut found = Found {
+        let mut found = FoundJobs {
             state,
             limit,
             jobs: BTreeMap::new(),
@@ -188,7 +188,7 @@ impl Consumer {
     }
 
     fn listed(&self, offset: u64, pending: &Pending, now_ms: u64) -> ListedJob {
-        let has_timed_out = pending.place == Place::Waiting && pending.due_ms <= now_ms;
+        let has_timed_out = pending.place == PendingPlace::Waiting && pending.due_ms <= now_ms;
         let mut job = match pending.state() {
             JobState::Running if has_timed_out => job(offset, JobState::Retrying),
             state => job(offset, state),
@@ -216,7 +216,7 @@ impl Consumer {
         let holder = self
             .holders
             .get(pending.holder)
-            .filter(|_| pending.place == Place::Held);
+            .filter(|_| pending.place == PendingPlace::Held);
         job.worker = holder.map(|of| {
             of.address
                 .as_deref()
@@ -227,7 +227,7 @@ impl Consumer {
         job
     }
 
-    fn list_dead(&self, found: &mut Found, first: u64, key: &Key, topics: &Topics) {
+    fn list_dead(&self, found: &mut FoundJobs, first: u64, key: &Key, topics: &Topics) {
         found.add(self.given_up(first).map(|offset| {
             let mut job = job(offset, JobState::Dead);
             job.attempt = self.definition.settings.max_deliveries;
@@ -245,7 +245,7 @@ impl Consumer {
         }
     }
 
-    fn list_ended(&self, found: &mut Found, first: u64, key: &Key, topics: &Topics) {
+    fn list_ended(&self, found: &mut FoundJobs, first: u64, key: &Key, topics: &Topics) {
         let source @ Source { topic, .. } = self.source(key, topics);
         let ends = self.observers.history.ends(topic.created_index);
         found.add(ends.range(first..).map(|(&offset, &(state, attempt))| {

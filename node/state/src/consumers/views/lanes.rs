@@ -12,8 +12,8 @@ use crate::{
         consumer::Consumer,
         context::Source,
         key::{Key, Kind},
-        parts::backlog::Standing,
-        room::Room,
+        parts::backlog::SharedLaneFacts,
+        room::SharedCapacity,
     },
 };
 
@@ -45,12 +45,12 @@ impl Consumer {
     pub(crate) fn list_lanes(
         &self,
         source: Source<'_>,
-        room: Room,
+        room: SharedCapacity,
         now_ms: u64,
         after: &str,
         limit: usize,
     ) -> LaneList {
-        let standing = Standing {
+        let standing = SharedLaneFacts {
             now_ms,
             pending: self.pending(),
             room: self.lane_room(room),

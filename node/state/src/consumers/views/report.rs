@@ -13,7 +13,7 @@ use crate::{
     Topics,
     consumers::{
         consumer::{Consumer, Grant},
-        job::Place,
+        job::PendingPlace,
         key::{Key, Kind},
         parts::{holders::Holder, pending::Wait},
     },
@@ -80,7 +80,7 @@ impl Consumer {
     /// Returns the delivery number of the record at `offset`, or `None` unless the holder with `token` has that record.
     pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
         let pending = self.pending().get(&offset)?;
-        (pending.place == Place::Held && self.holders.number_of(token) == Some(pending.holder))
+        (pending.place == PendingPlace::Held && self.holders.number_of(token) == Some(pending.holder))
             .then_some(pending.delivery)
     }
 
@@ -95,7 +95,7 @@ impl Consumer {
         let open = self
             .pending()
             .iter()
-            .filter(|(_, pending)| pending.place != Place::Parked);
+            .filter(|(_, pending)| pending.place != PendingPlace::Parked);
         open.map(|(offset, pending)| (*offset, pending.attempts))
     }
 
@@ -136,11 +136,11 @@ impl Consumer {
         for (&offset, pending) in self
             .pending()
             .iter()
-            .filter(|(_, pending)| pending.place != Place::Parked)
+            .filter(|(_, pending)| pending.place != PendingPlace::Parked)
             .take(MAX_LISTED_PENDING)
         {
             let (is_held, due_ms) = (
-                pending.place == Place::Held,
+                pending.place == PendingPlace::Held,
                 deadlines.get(&offset).map_or(pending.due_ms, |ms| *ms),
             );
             let next = PendingRecords {
@@ -183,7 +183,7 @@ impl Consumer {
         if self.kind == Kind::Group {
             let below_start = self.pending().range(..source.topic.log_start_offset);
             lag -= below_start
-                .filter(|(_, pending)| pending.copy.is_none() && pending.place != Place::Parked)
+                .filter(|(_, pending)| pending.copy.is_none() && pending.place != PendingPlace::Parked)
                 .count() as u64;
             // As in earlier releases, `outstanding` includes the acknowledged records after the oldest pending record.
             if self.definition.filters.is_empty() && !self.pending().has_copies() {

@@ -8,7 +8,7 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        job::{Failure, Pending, Place},
+        job::{Failure, Pending, PendingPlace},
         key::{Key, Kind},
         parts::{observers::meter::Attempts, pending::Wait},
     },
@@ -19,7 +19,7 @@ const OLDEST: usize = 256;
 
 /// The figures of a consumer's progress. Times are by the replicated clock, unless a field says otherwise.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Signs {
+pub struct ProgressFigures {
     pub attempts: Attempts,
     /// `(offset, cluster time of the start)` of the job that most recently began its first attempt.
     pub newest_start: Option<(u64, u64)>,
@@ -34,7 +34,7 @@ pub struct Signs {
 impl Consumer {
     /// Collects the consumer's figures. Returns `None` if it has no pending job, and has done nothing since the node
     /// started.
-    pub fn signs(&self, now_ms: u64) -> Option<Signs> {
+    pub fn signs(&self, now_ms: u64) -> Option<ProgressFigures> {
         let readings = self.observers.meter.read();
         if readings.is_none() && self.pending().is_empty() {
             return None;
@@ -59,7 +59,7 @@ impl Consumer {
             .chain(retries.iter().take(OLDEST))
             .chain(isolated.first());
         let retry = due.find(|(due_ms, offset)| *due_ms <= now_ms || !self.pending()[offset].is_at_worker());
-        Some(Signs {
+        Some(ProgressFigures {
             attempts: readings.map(|(attempts, _)| attempts).unwrap_or_default(),
             newest_start: readings.and_then(|(_, newest_start)| newest_start),
             oldest_delivery: (held.map(|(delivery, held)| (*delivery, held.offset)))
@@ -98,7 +98,7 @@ impl Consumer {
     /// the offset of the oldest open job that is neither asleep nor blocked in this way.
     pub fn behind_sleepers(&self, key: &Key, topics: &Topics, waiting: u64) -> (u64, Option<u64>) {
         let (queued, active): (Vec<_>, Vec<_>) =
-            self.some_awake().partition(|(_, of)| of.place == Place::Queued);
+            self.some_awake().partition(|(_, of)| of.place == PendingPlace::Queued);
         let awake_keys: BTreeSet<_> = active.iter().filter_map(|(_, of)| of.key.as_deref()).collect();
         let sleeps = |key: &str| !awake_keys.contains(key);
         let undelivered = waiting.saturating_sub(self.pending().tally().of(JobState::Waiting));
@@ -110,7 +110,7 @@ impl Consumer {
             .filter(|(_, of)| of.key.as_deref().is_some_and(sleeps));
         let open = active
             .iter()
-            .filter(|(_, of)| of.place != Place::Parked)
+            .filter(|(_, of)| of.place != PendingPlace::Parked)
             .map(|(offset, _)| *offset);
         (
             waiting.min(blocked + queued.count() as u64),

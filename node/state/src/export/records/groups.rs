@@ -7,18 +7,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::jobs::JobState;
 
-use super::{BATCH_BYTES, Carrier, Writer, batch_records, encoded};
+use super::{BATCH_BYTES, RestoreIo, Writer, batch_records, encoded};
 use crate::{
     Key,
     jobs::{Child, Outcome},
-    restores::{Group, Opening, Part},
+    restores::{Group, FinalPart, Part},
 };
 
-impl<C: Carrier> Writer<'_, C> {
+impl<C: RestoreIo> Writer<'_, C> {
     /// Adds the records that restore the joins and groups. `queues` maps register numbers to the new queue names.
     pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
         let (export, chores) = (self.export, self.add_joins(queues)?);
-        let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, Opening::default());
+        let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, FinalPart::default());
         for (old, new) in &export.names {
             let Some(topic) = topics.existing(old) else {
                 continue;

@@ -23,7 +23,7 @@ const MAX_VERSION_BYTES: usize = 64;
 
 /// An observation of a worker's version, made when the worker receives a job.
 #[derive(Clone, Copy)]
-pub(crate) struct Sighting<'a> {
+pub(crate) struct VersionSighting<'a> {
     pub version: &'a str,
     /// How long the worker has been a member of the group. `None` for a pull.
     pub member_ms: Option<u64>,
@@ -32,14 +32,14 @@ pub(crate) struct Sighting<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Versions {
     /// The live versions, in the order in which they appeared.
-    live: Vec<Live>,
+    live: Vec<LiveVersion>,
     /// `(date, version)` for each mark, oldest first. Once the list is full, the first entry serves only to tell which
     /// version the second entry replaced.
     marks: Vec<(u64, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Live {
+struct LiveVersion {
     version: String,
     /// When the version was last seen, by the replicated clock.
     seen_ms: u64,
@@ -48,7 +48,7 @@ struct Live {
 
 wire! { Compact:
     struct Versions { live, marks }
-    struct Live { version, seen_ms, grace_ms }
+    struct LiveVersion { version, seen_ms, grace_ms }
 }
 
 pub(crate) fn short_version(version: &str) -> &str {
@@ -58,7 +58,7 @@ pub(crate) fn short_version(version: &str) -> &str {
 impl Versions {
     /// Updates the versions when an attempt starts. `is_present` tells whether any holder still runs a given version.
     /// `is_present` is called only for a version whose grace period has expired.
-    pub(super) fn note(&mut self, seen: Sighting<'_>, now: Now, is_present: impl Fn(&str) -> bool) {
+    pub(super) fn note(&mut self, seen: VersionSighting<'_>, now: Now, is_present: impl Fn(&str) -> bool) {
         let version = short_version(seen.version);
         let grace_ms = seen.member_ms.map_or(PULL_GRACE_MS, |_| MEMBER_GRACE_MS);
         let unseen_ms = self.live.last().map_or(0, |newest| now.clock_ms - newest.seen_ms);
@@ -74,7 +74,7 @@ impl Versions {
         // Backdate the mark to when the change really happened. For a deploy, that is when the new version's first
         // worker joined. For a rollback, it is when the withdrawn version was last seen.
         let ago_ms = if self.live.len() < MAX_LIVE && self.live.iter().all(|live| live.version != version) {
-            self.live.push(Live {
+            self.live.push(LiveVersion {
                 version: version.to_owned(),
                 seen_ms: now.clock_ms,
                 grace_ms,

@@ -191,7 +191,7 @@ fn readers_skip_records_without_an_offset() {
     let batch = Batch { clock_ms: 0, records }.encode();
     let entry = Entry::encode(GroupId(0), log_id, EntryKind::Records, (0, false), &batch);
     for (topic, from, offsets) in [(TOPIC, 3, vec![3, 4]), ("dead.t.g", 1, vec![1])] {
-        let crate::Found::Positions(positions) = log.state.find(topic, from, 9) else {
+        let crate::FoundEntries::Positions(positions) = log.state.find(topic, from, 9) else {
             unreachable!("no segment is saved")
         };
         let read = crate::expand(&entry, &positions[0], topic).expect("the entry is whole");

@@ -7,7 +7,7 @@ use crate::{Checkpoint, Snapshot};
 
 /// A change to the consumer group. The group's topic has [`RECORDS`] records.
 #[derive(Clone, Debug)]
-enum Step {
+enum RandomChange {
     Deliver(u64, u64),
     Ack(u64, u64),
     DeadLetter(u64),
@@ -19,17 +19,17 @@ enum Step {
 
 const RECORDS: u64 = 1_100;
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = RandomChange> {
     let low = 1..40_u64;
     let any = prop_oneof![8 => 1..40_u64, 1 => 0..RECORDS + 3];
     prop_oneof![
-        8 => (any.clone(), 0..20_u64).prop_map(|(first, more)| Step::Deliver(first, first + more)),
-        8 => (any.clone(), 0..9_u64).prop_map(|(first, more)| Step::Ack(first, first + more)),
-        4 => any.clone().prop_map(Step::DeadLetter),
-        1 => any.clone().prop_map(Step::Skip),
-        1 => any.prop_map(Step::Seek),
-        1 => (1..4_u32).prop_map(Step::Configure),
-        1 => low.prop_map(Step::Recreate),
+        8 => (any.clone(), 0..20_u64).prop_map(|(first, more)| RandomChange::Deliver(first, first + more)),
+        8 => (any.clone(), 0..9_u64).prop_map(|(first, more)| RandomChange::Ack(first, first + more)),
+        4 => any.clone().prop_map(RandomChange::DeadLetter),
+        1 => any.clone().prop_map(RandomChange::Skip),
+        1 => any.prop_map(RandomChange::Seek),
+        1 => (1..4_u32).prop_map(RandomChange::Configure),
+        1 => low.prop_map(RandomChange::Recreate),
     ]
 }
 
@@ -91,9 +91,9 @@ impl Model {
     }
 
     /// Applies a change to the model. Returns whether the model accepts the change.
-    fn step(&mut self, step: &Step) -> bool {
+    fn step(&mut self, step: &RandomChange) -> bool {
         match *step {
-            Step::Deliver(first, last) => {
+            RandomChange::Deliver(first, last) => {
                 let bound = RECORDS.min(self.next_offset() + 1_023);
                 let Some(records) = self.within(first, last, bound) else {
                     return false;
@@ -106,14 +106,14 @@ impl Model {
                     };
                 }
             }
-            Step::Ack(first, last) => {
+            RandomChange::Ack(first, last) => {
                 let bound = self.highest();
                 let Some(records) = self.within(first, last, bound) else {
                     return false;
                 };
                 records.fill(Status::Done);
             }
-            Step::DeadLetter(offset) => {
+            RandomChange::DeadLetter(offset) => {
                 let max = self.max_deliveries;
                 let status = usize::try_from(offset)
                     .ok()
@@ -126,14 +126,14 @@ impl Model {
                     _ => return false,
                 }
             }
-            Step::Skip(next_offset) => {
+            RandomChange::Skip(next_offset) => {
                 let end = next_offset.min(RECORDS + 1);
                 let skipped = usize::try_from(end).expect("a small offset");
                 self.records[..skipped].fill(Status::Done);
             }
-            Step::Seek(next_offset) => self.seek(next_offset),
-            Step::Configure(max_deliveries) => self.max_deliveries = max_deliveries,
-            Step::Recreate(next_offset) => *self = Self::new(next_offset, 2),
+            RandomChange::Seek(next_offset) => self.seek(next_offset),
+            RandomChange::Configure(max_deliveries) => self.max_deliveries = max_deliveries,
+            RandomChange::Recreate(next_offset) => *self = Self::new(next_offset, 2),
         }
         true
     }
@@ -149,20 +149,20 @@ impl PartialOrd for Status {
 }
 
 /// Applies a change to the replicated state. Returns whether the state accepts the change.
-fn apply_step(log: &mut Log, step: &Step) -> bool {
+fn apply_step(log: &mut Log, step: &RandomChange) -> bool {
     let record = match *step {
-        Step::Deliver(first, last) => deliver(first..=last),
-        Step::Ack(first, last) => ack(first..=last),
-        Step::DeadLetter(offset) => dead_letter(offset),
-        Step::Skip(next_offset) => op(GroupAction::Skip { next_offset }),
-        Step::Seek(next_offset) => op(GroupAction::Seek { next_offset }),
-        Step::Configure(max_deliveries) => op(GroupAction::Configure {
+        RandomChange::Deliver(first, last) => deliver(first..=last),
+        RandomChange::Ack(first, last) => ack(first..=last),
+        RandomChange::DeadLetter(offset) => dead_letter(offset),
+        RandomChange::Skip(next_offset) => op(GroupAction::Skip { next_offset }),
+        RandomChange::Seek(next_offset) => op(GroupAction::Seek { next_offset }),
+        RandomChange::Configure(max_deliveries) => op(GroupAction::Configure {
             settings: GroupSettings {
                 max_deliveries,
                 ..GroupSettings::default()
             },
         }),
-        Step::Recreate(next_offset) => {
+        RandomChange::Recreate(next_offset) => {
             log.change(op(GroupAction::Delete));
             create(next_offset, 2)
         }

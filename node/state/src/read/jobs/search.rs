@@ -8,7 +8,7 @@ mod glance;
 
 use wiber_protocol::job::{JobFilter, JobStatus};
 
-pub use self::glance::Glance;
+pub use self::glance::SearchCandidate;
 use super::JobView;
 use crate::{
     State,

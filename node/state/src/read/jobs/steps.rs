@@ -15,7 +15,7 @@ use wiber_protocol::{
 use super::JobView;
 use crate::{
     State,
-    jobs::{Card, Link, Phase, Slot, Stage, Step},
+    jobs::{Card, ParentLink, Phase, Slot, StepStage, StoredStep},
 };
 
 /// The three limits of a page of children: the bytes of results and errors, the number of children scanned, and the
@@ -75,7 +75,7 @@ impl State {
             .collect()
     }
 
-    fn shown_step(&self, card: &Card, step: &Step) -> JobStep {
+    fn shown_step(&self, card: &Card, step: &StoredStep) -> JobStep {
         let (mut shown, moment) = (JobStep::default(), |ms: u64| {
             (card.enqueued_ms + ms).cast_signed()
         });
@@ -173,7 +173,7 @@ impl State {
         }
     }
 
-    fn parent_of(&self, link: Link) -> Option<ParentJob> {
+    fn parent_of(&self, link: ParentLink) -> Option<ParentJob> {
         let (number, offset) = self
             .jobs
             .joins
@@ -211,7 +211,7 @@ impl State {
                     .hindrance(&key, &self.topics, offset, now_ms)?,
             ));
         }
-        let Stage::Join { id } = card.steps.iter().find(|step| step.sleeps)?.stage else {
+        let StepStage::Join { id } = card.steps.iter().find(|step| step.sleeps)?.stage else {
             return Some((job, "sleeps until a signal or a timeout"));
         };
         let (mut queues, mut last) = (BTreeSet::new(), None);

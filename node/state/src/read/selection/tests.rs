@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 
 use super::*;
-use crate::{Change, Found};
+use crate::{Change, FoundEntries};
 
 /// A record's key, whether the record is a tombstone, and whether it has expired.
 type Written = (Option<String>, bool, bool);
@@ -63,7 +63,7 @@ fn paged(state: &State, mut query: Query<'_>) -> Vec<u64> {
             .flat_map(|stored| stored.offsets.clone())
             .collect();
         assert!(page.len() as u64 <= query.limit);
-        let Found::Positions(found) = state.find("t", selection.next_offset(), selection.max_entries())
+        let FoundEntries::Positions(found) = state.find("t", selection.next_offset(), selection.max_entries())
         else {
             unreachable!("no segment is saved")
         };

@@ -1,7 +1,7 @@
 //! Simulates clusters whose clocks are all ahead of true time and are then corrected. Cluster time must follow them back.
 
 use proptest::prelude::*;
-use wiber_time::{MS, News, SECOND};
+use wiber_time::{MS, SyncEvent, SECOND};
 
 use crate::support::{LOOPBACK, Machine, Net, World};
 
@@ -46,7 +46,7 @@ fn cluster_time_goes_back_when_a_majority_of_clocks_was_corrected() {
         assert_eq!(world.cluster_steps(), [1; 3]);
         for node in &world.nodes {
             let by_ns = node.news.iter().find_map(|(_, news)| match news {
-                News::ClusterSet { by_ns } => Some(*by_ns),
+                SyncEvent::ClusterSet { by_ns } => Some(*by_ns),
                 _ => None,
             });
             assert!((by_ns.unwrap() + ahead_ns).abs() < 500 * MS, "{by_ns:?}");

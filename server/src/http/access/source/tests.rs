@@ -5,7 +5,7 @@ fn ask(
     peer: &str,
     method: &Method,
     lines: &[(&'static str, &'static str)],
-) -> Result<Place, Denied> {
+) -> Result<RequestOrigin, Denied> {
     let mut headers = HeaderMap::new();
     for (name, value) in lines {
         headers.append(*name, value.parse().unwrap());
@@ -23,7 +23,7 @@ fn ask(
     .check()
 }
 
-fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<Place, Denied> {
+fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<RequestOrigin, Denied> {
     ask(None, "127.0.0.1", method, lines)
 }
 
@@ -32,13 +32,13 @@ fn another_machine_is_remote_whatever_headers_it_sends() {
     for peer in ["192.168.1.7", "::ffff:10.0.0.1", "2001:db8::1"] {
         assert_eq!(
             ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
-            Ok(Place::Remote)
+            Ok(RequestOrigin::Remote)
         );
     }
     for peer in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"] {
         assert_eq!(
             ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
-            Ok(Place::Local),
+            Ok(RequestOrigin::Local),
             "{peer}"
         );
     }
@@ -56,7 +56,7 @@ fn scripts_are_accepted_under_every_own_name() {
     ] {
         assert_eq!(
             local(&Method::POST, &[("host", host)]),
-            Ok(Place::Local),
+            Ok(RequestOrigin::Local),
             "{host}"
         );
     }
@@ -77,7 +77,7 @@ fn a_foreign_host_is_not_local_even_for_reads() {
         "[::1]evil",
         "",
     ] {
-        assert_ne!(local(&Method::GET, &[("host", host)]), Ok(Place::Local), "{host}");
+        assert_ne!(local(&Method::GET, &[("host", host)]), Ok(RequestOrigin::Local), "{host}");
     }
     assert!(local(&Method::GET, &[]).is_err(), "no host");
     assert!(
@@ -110,12 +110,12 @@ fn only_the_own_page_may_change_anything_or_open_a_socket() {
     for origin in own {
         assert_eq!(
             local(&Method::POST, &[host, ("origin", origin)]),
-            Ok(Place::Local),
+            Ok(RequestOrigin::Local),
             "{origin}"
         );
         assert_eq!(
             local(&Method::GET, &[host, upgrade, ("origin", origin)]),
-            Ok(Place::Local),
+            Ok(RequestOrigin::Local),
             "{origin}"
         );
     }
@@ -129,13 +129,13 @@ fn only_the_own_page_may_change_anything_or_open_a_socket() {
         );
         assert_eq!(
             local(&Method::GET, &[host, ("origin", origin)]),
-            Ok(Place::Local),
+            Ok(RequestOrigin::Local),
             "reading: {origin}"
         );
     }
     assert_eq!(
         local(&Method::GET, &[host, upgrade]),
-        Ok(Place::Local),
+        Ok(RequestOrigin::Local),
         "a script's socket"
     );
     let twice = [
@@ -159,7 +159,7 @@ fn other_sites_may_link_to_the_page_and_nothing_else() {
             ("sec-fetch-mode", "navigate"),
             ("sec-fetch-dest", "document"),
         ];
-        assert_eq!(local(&Method::GET, &link), Ok(Place::Local));
+        assert_eq!(local(&Method::GET, &link), Ok(RequestOrigin::Local));
         assert!(local(&Method::POST, &link).is_err(), "a form");
         let frame = [
             host,
@@ -172,7 +172,7 @@ fn other_sites_may_link_to_the_page_and_nothing_else() {
     for site in ["same-origin", "none"] {
         assert_eq!(
             local(&Method::POST, &[host, ("sec-fetch-site", site)]),
-            Ok(Place::Local)
+            Ok(RequestOrigin::Local)
         );
     }
 }
@@ -180,7 +180,7 @@ fn other_sites_may_link_to_the_page_and_nothing_else() {
 #[test]
 fn the_origin_of_a_forwarded_port_is_compared_with_the_host() {
     let post = |origin| local(&Method::POST, &[("host", "localhost:9000"), ("origin", origin)]);
-    assert_eq!(post("http://localhost:9000"), Ok(Place::Local));
+    assert_eq!(post("http://localhost:9000"), Ok(RequestOrigin::Local));
     assert!(
         post("http://localhost:8080").is_err(),
         "another program on the user's machine"
@@ -192,7 +192,7 @@ fn a_request_that_a_proxy_has_marked_is_remote() {
     for name in PROXY_HEADERS {
         assert_eq!(
             local(&Method::GET, &[("host", "localhost"), (name, "127.0.0.1")]),
-            Ok(Place::Remote)
+            Ok(RequestOrigin::Remote)
         );
     }
 }
@@ -214,7 +214,7 @@ fn a_public_url_decides_hosts_and_origins_and_makes_everybody_remote() {
         "127.0.0.1:8080",
         "10.0.0.1:8080",
     ] {
-        assert_eq!(post(host, "https://wiber.example"), Ok(Place::Remote));
+        assert_eq!(post(host, "https://wiber.example"), Ok(RequestOrigin::Remote));
         for origin in [
             "http://wiber.example",
             "https://wiber.example:444",
@@ -224,6 +224,6 @@ fn a_public_url_decides_hosts_and_origins_and_makes_everybody_remote() {
             assert!(post(host, origin).is_err(), "{host} {origin}");
         }
     }
-    assert_eq!(post("localhost:9000", "http://localhost:9000"), Ok(Place::Remote));
+    assert_eq!(post("localhost:9000", "http://localhost:9000"), Ok(RequestOrigin::Remote));
     assert!(post("evil.example:8080", "http://evil.example:8080").is_err());
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use wiber_protocol::stream_op::{AckPolicy, DeliveryRequest};
 use wiber_state::Consumer;
 
-use super::{Driver, NatsConsumer, ROUND_MESSAGES, Round};
+use super::{Driver, NatsConsumer, ROUND_MESSAGES, DeliveryRound};
 
 /// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
 const ACTIVE_US: i64 = 1_500_000;
@@ -18,14 +18,14 @@ const MARGIN: Duration = Duration::from_millis(20);
 
 /// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at
 /// `until`.
-pub(super) struct Advance<'a> {
+pub(super) struct OpenAdvanceRequest<'a> {
     served: &'a NatsConsumer,
     serial: u64,
     revision: u64,
     until: Instant,
 }
 
-impl Drop for Advance<'_> {
+impl Drop for OpenAdvanceRequest<'_> {
     fn drop(&mut self) {
         self.served.receivers.watch(self.served, None);
     }
@@ -51,7 +51,7 @@ impl NatsConsumer {
 
 impl Driver<'_> {
     /// Returns how long the advance request remains valid, or `Duration::MAX` if there is no such request.
-    pub(super) fn advance_lasts(&self, round: &Round) -> Duration {
+    pub(super) fn advance_lasts(&self, round: &DeliveryRound) -> Duration {
         let Some(advance) = &self.advance else {
             return Duration::MAX;
         };
@@ -65,7 +65,7 @@ impl Driver<'_> {
     }
 
     /// Makes an advance request if that is worthwhile. Returns whether it has asked the leader.
-    pub(super) async fn ask_in_advance(&mut self, round: &Round) -> bool {
+    pub(super) async fn ask_in_advance(&mut self, round: &DeliveryRound) -> bool {
         let (served, now) = (self.served, Instant::now());
         if !round.may_advance || self.advance.is_some() || self.refused_until > now || served.port.is_behind()
         {
@@ -90,7 +90,7 @@ impl Driver<'_> {
             return false;
         };
         served.receivers.watch(served, Some(pull.serial));
-        let advance = Advance {
+        let advance = OpenAdvanceRequest {
             served,
             serial: pull.serial,
             revision: round.revision,

@@ -9,9 +9,9 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::{DeliveryError, Driver, NatsConsumer, Records, Round};
+use super::{DeliveryError, Driver, NatsConsumer, Records, DeliveryRound};
 use crate::{
-    broker::consumers::{Offer, grants::Granted},
+    broker::consumers::{OfferedMessage, grants::Granted},
     observe::counters::count_many,
 };
 
@@ -20,9 +20,9 @@ const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Pairs each planned, uncommitted grant with its record, as an offer to the waiting pulls. `remaining` is the number
 /// of messages after the last grant.
-pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<Offer<'a>> {
+pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<OfferedMessage<'a>> {
     let offer = |(at, grant): (usize, &Grant)| {
-        Some(Offer {
+        Some(OfferedMessage {
             record: records[&grant.offset].as_ref()?,
             grant: *grant,
             receipt_id: 0,
@@ -35,7 +35,7 @@ pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64
 impl NatsConsumer {
     /// Sends the messages of a consumer that is not replicated, and counts the deliveries. Does nothing if the consumer
     /// was changed after `round` was planned.
-    pub(super) fn send_local(&self, round: &Round, mut offers: Vec<Offer<'_>>) {
+    pub(super) fn send_local(&self, round: &DeliveryRound, mut offers: Vec<OfferedMessage<'_>>) {
         let mut own = self.own.lock();
         let Some(consumer) = own
             .local
@@ -55,7 +55,7 @@ impl NatsConsumer {
         }
     }
 
-    fn send(&self, added: u64, offers: &[Offer<'_>]) -> usize {
+    fn send(&self, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
         let sent = self.receivers.send(self, added, offers);
         count_many(&self.broker.counters().nats_deliveries, sent);
         sent
@@ -89,7 +89,7 @@ impl Driver<'_> {
         for grant in delivery.grants {
             remaining -= u64::from(grant.attempt == 1);
             match records.get(&grant.offset) {
-                Some(Some(record)) => offers.push(Offer {
+                Some(Some(record)) => offers.push(OfferedMessage {
                     record,
                     grant,
                     receipt_id: delivery.receipt_id,

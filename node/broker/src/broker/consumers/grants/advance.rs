@@ -10,7 +10,7 @@ use wiber_protocol::{
     stream_op::{ConsumerOp, DeliveryRequest},
 };
 
-use super::{Granted, Grants, Open};
+use super::{Granted, Grants, OpenRequest};
 use crate::replica::leader::Leader;
 
 impl Grants<'_> {
@@ -63,7 +63,7 @@ impl Grants<'_> {
             _ => false,
         };
         if may_be_kept {
-            (self.open, self.advanced_to) = (Some(Open { receiver, added }), Some(leader));
+            (self.open, self.advanced_to) = (Some(OpenRequest { receiver, added }), Some(leader));
         }
         may_be_kept
     }
@@ -74,7 +74,7 @@ impl Grants<'_> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);
         }
-        let (leader, Open { receiver, .. }) = self.advanced_to.take().zip(self.open)?;
+        let (leader, OpenRequest { receiver, .. }) = self.advanced_to.take().zip(self.open)?;
         let is_over = match leader {
             Leader::Own { .. } => self.served.replica.advances.withdraw(receiver),
             _ if self.served.replica.followed() == leader => {

@@ -46,7 +46,7 @@ fn silent(name: &str) -> (Member, Option<ProbeReply>) {
     (member(name), None)
 }
 
-fn step(own: &str, id: u64, without: &[&str], answers: &[(Member, Option<ProbeReply>)]) -> Step {
+fn step(own: &str, id: u64, without: &[&str], answers: &[(Member, Option<ProbeReply>)]) -> DiscoveryAction {
     let without: Vec<String> = without.iter().map(|name| (*name).to_owned()).collect();
     decide(&member(own), RaftId(id), &three(), &without, answers)
 }
@@ -56,7 +56,7 @@ fn no_cluster_is_created_while_a_node_is_missing() {
     let missing = step("n1", 1, &[], &[blank("n2", 2), silent("n3")]);
     assert_eq!(
         missing,
-        Step::Wait {
+        DiscoveryAction::Wait {
             missing: vec!["n3".into()]
         }
     );
@@ -64,18 +64,18 @@ fn no_cluster_is_created_while_a_node_is_missing() {
 
 #[test]
 fn the_smallest_name_creates_the_cluster_with_all_nodes_and_the_others_wait_for_it() {
-    let Step::Bootstrap { founding, awaited } = step("n1", 30, &[], &[blank("n2", 2), blank("n3", 3)]) else {
+    let DiscoveryAction::Bootstrap { founding, awaited } = step("n1", 30, &[], &[blank("n2", 2), blank("n3", 3)]) else {
         panic!("n1 did not create the cluster");
     };
     assert_eq!(founding.voter_sets, [[RaftId(2), RaftId(3), RaftId(30)].into()]);
     assert!(awaited.is_empty());
     let waits = step("n2", 2, &[], &[blank("n1", 30), blank("n3", 3)]);
-    assert_eq!(waits, Step::WaitForFounder { name: "n1".into() });
+    assert_eq!(waits, DiscoveryAction::WaitForFounder { name: "n1".into() });
 }
 
 #[test]
 fn a_node_left_out_with_form_without_is_awaited_and_not_a_founding_member() {
-    let Step::Bootstrap { founding, awaited } = step("n1", 1, &["n3"], &[blank("n2", 2), silent("n3")])
+    let DiscoveryAction::Bootstrap { founding, awaited } = step("n1", 1, &["n3"], &[blank("n2", 2), silent("n3")])
     else {
         panic!("n1 did not create the cluster");
     };
@@ -87,12 +87,12 @@ fn a_node_left_out_with_form_without_is_awaited_and_not_a_founding_member() {
 fn a_founding_member_adopts_the_cluster_and_any_other_node_joins_it() {
     let answers = [formed("n2", 2, 7, &[1, 2, 3]), silent("n3")];
     assert!(
-        matches!(step("n1", 1, &[], &answers), Step::Adopt(cluster) if cluster.cluster_id == ClusterId(7))
+        matches!(step("n1", 1, &[], &answers), DiscoveryAction::Adopt(cluster) if cluster.cluster_id == ClusterId(7))
     );
     // A node whose data folder was deleted keeps its name but gets a new Raft id, here 99. It has to join.
     assert_eq!(
         step("n1", 99, &[], &answers),
-        Step::Join {
+        DiscoveryAction::Join {
             through: member("n2")
         }
     );
@@ -101,7 +101,7 @@ fn a_founding_member_adopts_the_cluster_and_any_other_node_joins_it() {
 #[test]
 fn contradicting_answers_stop_the_discovery() {
     let two = [formed("n2", 2, 7, &[2]), formed("n3", 3, 8, &[3])];
-    assert!(matches!(step("n1", 1, &[], &two), Step::Conflict { .. }));
+    assert!(matches!(step("n1", 1, &[], &two), DiscoveryAction::Conflict { .. }));
     let (at, reply) = blank("n2", 2);
     let wrong_name = reply.clone().map(|reply| ProbeReply {
         name: "n9".into(),
@@ -109,7 +109,7 @@ fn contradicting_answers_stop_the_discovery() {
     });
     assert!(matches!(
         step("n1", 1, &[], &[(at.clone(), wrong_name), blank("n3", 3)]),
-        Step::Conflict { .. }
+        DiscoveryAction::Conflict { .. }
     ));
     let other_list = reply.map(|reply| ProbeReply {
         configured: Vec::new(),
@@ -117,12 +117,12 @@ fn contradicting_answers_stop_the_discovery() {
     });
     assert!(matches!(
         step("n1", 1, &[], &[(at, other_list), blank("n3", 3)]),
-        Step::Conflict { .. }
+        DiscoveryAction::Conflict { .. }
     ));
 }
 
 #[test]
 fn a_single_node_creates_a_cluster_alone() {
     let alone = decide(&member("n1"), RaftId(5), &[member("n1")], &[], &[]);
-    assert!(matches!(alone, Step::Bootstrap { founding, .. } if founding.members.len() == 1));
+    assert!(matches!(alone, DiscoveryAction::Bootstrap { founding, .. } if founding.members.len() == 1));
 }

@@ -6,7 +6,7 @@ use super::*;
 
 /// A random event in a group.
 #[derive(Clone, Debug)]
-enum Step {
+enum RandomEvent {
     Publish(u64),
     Join(usize),
     Leave(usize),
@@ -23,17 +23,17 @@ enum Step {
     Purge(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = RandomEvent> {
     prop_oneof![
-        3 => (1..20_u64).prop_map(Step::Publish),
-        2 => (1..6_usize).prop_map(Step::Join),
-        1 => any::<usize>().prop_map(Step::Leave),
-        6 => any::<usize>().prop_map(Step::Ack),
-        3 => any::<usize>().prop_map(Step::Nack),
-        2 => (1..1_500_u64).prop_map(Step::Wait),
-        9 => prop::option::of(any::<usize>()).prop_map(Step::Round),
-        1 => Just(Step::NewLeader),
-        1 => (1..30_u64).prop_map(Step::Purge),
+        3 => (1..20_u64).prop_map(RandomEvent::Publish),
+        2 => (1..6_usize).prop_map(RandomEvent::Join),
+        1 => any::<usize>().prop_map(RandomEvent::Leave),
+        6 => any::<usize>().prop_map(RandomEvent::Ack),
+        3 => any::<usize>().prop_map(RandomEvent::Nack),
+        2 => (1..1_500_u64).prop_map(RandomEvent::Wait),
+        9 => prop::option::of(any::<usize>()).prop_map(RandomEvent::Round),
+        1 => Just(RandomEvent::NewLeader),
+        1 => (1..30_u64).prop_map(RandomEvent::Purge),
     ]
 }
 
@@ -89,28 +89,28 @@ proptest! {
         let mut ledger = Ledger::default();
         for step in steps {
             match step {
-                Step::Publish(records) => case.publish(records),
-                Step::Join(max) => {
+                RandomEvent::Publish(records) => case.publish(records),
+                RandomEvent::Join(max) => {
                     ledger.members.insert(case.core.join(max), max);
                 }
-                Step::Leave(at) => {
+                RandomEvent::Leave(at) => {
                     if let Some(member) = ledger.members.keys().nth(at % ledger.members.len().max(1)).copied() {
                         ledger.members.remove(&member);
                         case.core.leave(member);
                     }
                 }
-                Step::Ack(at) => {
+                RandomEvent::Ack(at) => {
                     if let Some((offset, _)) = ledger.pick(at) {
                         case.ack(offset);
                     }
                 }
-                Step::Nack(at) => {
+                RandomEvent::Nack(at) => {
                     if let Some((offset, member)) = ledger.pick(at) {
                         case.core.nack(member, offset);
                     }
                 }
-                Step::Wait(ms) => case.now += Duration::from_millis(ms),
-                Step::Round(acked) => {
+                RandomEvent::Wait(ms) => case.now += Duration::from_millis(ms),
+                RandomEvent::Round(acked) => {
                     let plan = case.plan();
                     let is_too_early = |(_, failure): &(DeliveredRecord, Option<DeliveryFailure>)| failure.is_none() && case.now < TIMEOUT;
                     prop_assert!(!plan.dead_letters.iter().any(is_too_early), "{:?}", plan.dead_letters);
@@ -121,7 +121,7 @@ proptest! {
                     let assignments = case.deliver(&plan);
                     ledger.take(&assignments, case.group());
                 }
-                Step::NewLeader => {
+                RandomEvent::NewLeader => {
                     case.core = Coordinator::default();
                     case.now = Duration::ZERO;
                     ledger.members.clear();
@@ -131,7 +131,7 @@ proptest! {
                         case.core.leave(id);
                     }
                 }
-                Step::Purge(more) => {
+                RandomEvent::Purge(more) => {
                     let end = case.state.topics.high_watermark("t") + 1;
                     case.log_start_offset = (case.log_start_offset + more).min(end);
                 }

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use wiber_protocol::{codec::DecodeError, record::Undecoded};
 use wiber_state::{
-    Committed, Found,
+    Committed, FoundEntries,
     mutant::{self, Mutant},
 };
 
@@ -47,8 +47,8 @@ impl Page {
         let log_index = match state.chunk_of_next(&self.topic, &self.unread) {
             Some(chunk) => chunk.entry,
             None => match state.find(&self.topic, self.unread.next_offset(), 1) {
-                Found::Positions(positions) => return locators.covering(positions.first()?.note.log_index),
-                Found::InFile(range) => range.segment,
+                FoundEntries::Positions(positions) => return locators.covering(positions.first()?.note.log_index),
+                FoundEntries::InFile(range) => range.segment,
             },
         };
         let locator = locators.covering(log_index);

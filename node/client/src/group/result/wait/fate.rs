@@ -32,11 +32,11 @@ impl AwaitedResult {
                 Some(offset) => Box::pin(self.ask_fate(offset)).await,
                 None => Box::pin(self.follow_delayed(&mut delayed_at, &mut offset))
                     .await
-                    .unwrap_or_else(|error| Fate::Open(format!("the state of the job is unknown: {error}"))),
+                    .unwrap_or_else(|error| ResultForecast::Open(format!("the state of the job is unknown: {error}"))),
             };
             match fate {
-                Fate::Open(known) => self.note(known),
-                Fate::Ended(error) => return error,
+                ResultForecast::Open(known) => self.note(known),
+                ResultForecast::Ended(error) => return error,
             }
         }
         std::future::pending().await
@@ -70,10 +70,10 @@ impl AwaitedResult {
         &self,
         delayed_at: &mut Option<u64>,
         offset: &mut Option<u64>,
-    ) -> Result<Fate, ReadError> {
+    ) -> Result<ResultForecast, ReadError> {
         if let Some(end) = self.end_while_delayed().await? {
             *delayed_at = Some(end);
-            return Ok(Fate::Open("the job is delayed".to_owned()));
+            return Ok(ResultForecast::Open("the job is delayed".to_owned()));
         }
         let (mut next, mut is_whole) = (delayed_at.unwrap_or(0) + 1, true);
         let page = self
@@ -98,17 +98,17 @@ impl AwaitedResult {
         }
         *delayed_at = None;
         Ok(if is_whole && next > end {
-            Fate::Ended(ResultError::Cancelled)
+            ResultForecast::Ended(ResultError::Cancelled)
         } else {
-            Fate::Open(
+            ResultForecast::Open(
                 "the job is no longer delayed, and not stored: it has ended, or was cancelled".to_owned(),
             )
         })
     }
 
-    async fn ask_fate(&self, offset: u64) -> Fate {
+    async fn ask_fate(&self, offset: u64) -> ResultForecast {
         let Some(group) = self.find_group().await else {
-            return Fate::Open(format!(
+            return ResultForecast::Open(format!(
                 "{} has no group, or several of which none was named, or its groups cannot be listed",
                 self.topic
             ));
@@ -118,29 +118,29 @@ impl AwaitedResult {
         let listed = match self.client.group(&self.topic, group).jobs(query).await {
             Ok(mut list) => list.jobs.pop(),
             // A worker may still create the group.
-            Err(WorkError::NoSuchGroup) => return Fate::Open(format!("{} has no group {group}", self.topic)),
-            Err(error) => return Fate::Open(format!("the state of the job is unknown: {error}")),
+            Err(WorkError::NoSuchGroup) => return ResultForecast::Open(format!("{} has no group {group}", self.topic)),
+            Err(error) => return ResultForecast::Open(format!("the state of the job is unknown: {error}")),
         };
         let Some(job) = listed.filter(|job| job.id.as_ref().is_none_or(|id| *id == self.id)) else {
-            return Fate::Ended(ResultError::NoSuchJob);
+            return ResultForecast::Ended(ResultError::NoSuchJob);
         };
         match job.state {
-            JobState::Dead => Fate::Ended(ResultError::Dead(job.error)),
-            JobState::Done => Fate::Ended(ResultError::Missing),
-            JobState::Cancelled => Fate::Ended(ResultError::Cancelled),
-            JobState::Lost if job.worker.is_none() => Fate::Ended(ResultError::Lost),
+            JobState::Dead => ResultForecast::Ended(ResultError::Dead(job.error)),
+            JobState::Done => ResultForecast::Ended(ResultError::Missing),
+            JobState::Cancelled => ResultForecast::Ended(ResultError::Cancelled),
+            JobState::Lost if job.worker.is_none() => ResultForecast::Ended(ResultError::Lost),
             // A job that was deleted while it runs can still be finished.
-            JobState::Lost | JobState::Running => Fate::Open("the job is running".to_owned()),
-            JobState::Waiting => Fate::Open("the job is waiting for a worker".to_owned()),
+            JobState::Lost | JobState::Running => ResultForecast::Open("the job is running".to_owned()),
+            JobState::Waiting => ResultForecast::Open("the job is waiting for a worker".to_owned()),
             JobState::Retrying => {
                 let error = job.error.map(|error| format!(" after this error: {error}"));
-                Fate::Open(format!("the job is retrying{}", error.unwrap_or_default()))
+                ResultForecast::Open(format!("the job is retrying{}", error.unwrap_or_default()))
             }
         }
     }
 }
 
-enum Fate {
+enum ResultForecast {
     /// The result may still come. The text says what is known of the job.
     Open(String),
     Ended(ResultError),

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pulse::Moment,
-    group::work::obstacle::Obstacle,
+    group::work::obstacle::FinishFailure,
 };
 
 /// The pause before an answer that was not stored is sent again.
@@ -32,7 +32,7 @@ const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
 const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// How the work on a job has ended.
-enum Ending {
+enum AttemptEnd {
     /// The delivery with this receipt needs no further answer.
     Over(String, Result<(), WorkError>),
     Failed(JobError),
@@ -64,7 +64,7 @@ impl Worker {
                 return ending;
             }
             let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(with_text(job)))));
-            Ending::Failed(match timeout(self.max_run, task).await {
+            AttemptEnd::Failed(match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
                     return self.store(&lease, name, Finish::new(results.into(), asked)).await;
                 }
@@ -80,18 +80,18 @@ impl Worker {
         }
         let receipt = &lease.end();
         let release = || self.until_answered(|| self.group.nack(receipt, None, None));
-        let answered = match ending.unwrap_or(Ending::Cancelled) {
-            Ending::Over(answered, result) if answered == *receipt => result,
+        let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
+            AttemptEnd::Over(answered, result) if answered == *receipt => result,
             // The lease has taken a new delivery at the last moment.
-            Ending::Over(..) => release().await,
-            Ending::Failed(error) => {
+            AttemptEnd::Over(..) => release().await,
+            AttemptEnd::Failed(error) => {
                 if !matches!(error.then, Then::Defer(..)) {
                     self.problem(format!("{name} failed: {}", error.text));
                 }
                 self.until_answered(|| self.give_back(receipt, name, &error, own_delay))
                     .await
             }
-            Ending::Cancelled => match release().await {
+            AttemptEnd::Cancelled => match release().await {
                 // The deadline has freed the key already.
                 Ok(()) | Err(WorkError::ReceiptExpired(_)) => Err(WorkError::Cancelled),
                 refused => refused,
@@ -113,18 +113,18 @@ impl Worker {
     }
 
     /// Returns `None` if the job is still this worker's.
-    async fn check_receipt(&self, lease: &Lease, age: Duration) -> Option<Ending> {
+    async fn check_receipt(&self, lease: &Lease, age: Duration) -> Option<AttemptEnd> {
         tokio::select! {
             biased;
             confirmed = lease.confirm(age) => Some(match confirmed.err()? {
-                WorkError::Cancelled => Ending::Cancelled,
-                WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup => Ending::Over(lease.receipt(), Ok(())),
+                WorkError::Cancelled => AttemptEnd::Cancelled,
+                WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup => AttemptEnd::Over(lease.receipt(), Ok(())),
                 refusal => {
                     self.problem(format!("a job cannot be confirmed, and goes back: {refusal}"));
-                    Ending::Failed(JobError::defer(ANSWER_PAUSE))
+                    AttemptEnd::Failed(JobError::defer(ANSWER_PAUSE))
                 }
             }),
-            () = self.drain.cancelled() => Some(Ending::Failed(JobError::defer(Duration::ZERO))),
+            () = self.drain.cancelled() => Some(AttemptEnd::Failed(JobError::defer(Duration::ZERO))),
         }
     }
 
@@ -223,28 +223,28 @@ impl Worker {
     }
 
     /// Finishes a job. While the cluster has no room for its messages, they wait, so that the job need not run again.
-    async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> Ending {
+    async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> AttemptEnd {
         let mut waits_since = None;
         loop {
             let receipt = lease.receipt();
             let Err(error) = finish.send(&self.group, &receipt).await else {
-                return Ending::Over(receipt, Ok(()));
+                return AttemptEnd::Over(receipt, Ok(()));
             };
             if let Some(part) = finish.leave_out(&error) {
                 self.problem(format!("{name} ends without {part}: {error}"));
                 continue;
             }
             let refused = format!("the result was refused: {error}");
-            let delay = match Obstacle::of(&error) {
-                Some(Obstacle::OfJob) => {
-                    return Ending::Failed(JobError::retry(refused).kind("OutputRefused"));
+            let delay = match FinishFailure::of(&error) {
+                Some(FinishFailure::OfJob) => {
+                    return AttemptEnd::Failed(JobError::retry(refused).kind("OutputRefused"));
                 }
-                Some(Obstacle::Hopeless) => {
-                    return Ending::Failed(JobError::reject(refused).kind("OutputRefused"));
+                Some(FinishFailure::Hopeless) => {
+                    return AttemptEnd::Failed(JobError::reject(refused).kind("OutputRefused"));
                 }
                 // Waiting would keep the other jobs from this worker.
-                Some(Obstacle::AboveLimit) => ABOVE_LIMIT_DELAY,
-                Some(Obstacle::NoRoom | Obstacle::Outage)
+                Some(FinishFailure::AboveLimit) => ABOVE_LIMIT_DELAY,
+                Some(FinishFailure::NoRoom | FinishFailure::Outage)
                     if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>
                 {
                     if waits_since.is_none() {
@@ -254,13 +254,13 @@ impl Worker {
                     sleep(ANSWER_PAUSE).await;
                     continue;
                 }
-                Some(Obstacle::NoRoom) => NO_ROOM_DELAY,
+                Some(FinishFailure::NoRoom) => NO_ROOM_DELAY,
                 // The job has come back to this worker meanwhile, and need not run again.
                 _ if lease.receipt() != receipt => continue,
-                _ => return Ending::Over(receipt, Err(error)),
+                _ => return AttemptEnd::Over(receipt, Err(error)),
             };
             self.problem(format!("{name} runs again in {delay:?}, because {refused}"));
-            return Ending::Failed(JobError::defer(delay));
+            return AttemptEnd::Failed(JobError::defer(delay));
         }
     }
 }

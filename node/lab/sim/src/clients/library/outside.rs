@@ -42,7 +42,7 @@ impl SimulatedOutside {
         let is_cut = !self.clients.is_winding_down() && self.dice.permille(200);
         let incoming: Incoming = if is_cut {
             let at = Instant::now() + self.dice.pause(1, 2_000);
-            Box::new(Cut {
+            Box::new(BreakingReader {
                 stream: read,
                 at: Box::pin(sleep_until(at)),
                 clients: self.clients.clone(),
@@ -80,13 +80,13 @@ impl Outside for SimulatedOutside {
 
 /// The receiving side of a client's connection that breaks at the time `at`. Data that the client has not read by then
 /// is lost.
-struct Cut<R> {
+struct BreakingReader<R> {
     stream: R,
     at: Pin<Box<Sleep>>,
     clients: Clients,
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Cut<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for BreakingReader<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -10,7 +10,7 @@ use crate::{
     clients::{TOPICS, publisher::body},
     count::Count,
     say,
-    world::oracle::{Headers, Ids, Publish, Told},
+    world::oracle::{Headers, Ids, Publish, AckedPosition},
 };
 
 /// Each ordered publish has fewer messages than this.
@@ -151,7 +151,7 @@ impl Program {
     pub(super) fn judge(&self, topic: &str, key: &str, sent: Result<Published, PublishError>) {
         match sent {
             Ok(published) => {
-                let told = Told {
+                let told = AckedPosition {
                     offset: published.offset,
                     logical_time: published.logical_time,
                 };

@@ -22,7 +22,7 @@ use crate::{
     count::Count,
     say,
     topic_names::FLOWS,
-    world::oracle::{Need, Report},
+    world::oracle::{AwaitedInput, Report},
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -134,14 +134,14 @@ impl Program {
     }
 
     /// Returns the queue and the id of a job that is open or dead, and has this need if one is given.
-    fn some_flow(&self, need: Option<Need>) -> Option<(&'static str, String)> {
+    fn some_flow(&self, need: Option<AwaitedInput>) -> Option<(&'static str, String)> {
         let mut jobs = self.oracle().open_flows();
         jobs.retain(|job| need.is_none_or(|need| need == job.2));
         let at = self.dice.index(jobs.len());
         jobs.into_iter().nth(at).map(|(queue, id, _)| (queue, id))
     }
 
-    fn flow_handle(&self, need: Option<Need>) -> Option<JobHandle> {
+    fn flow_handle(&self, need: Option<AwaitedInput>) -> Option<JobHandle> {
         let (queue, id) = self.some_flow(need)?;
         say!(self.world(), self.name, "chooses {id} in {queue}");
         Some(self.client.job(queue, &id))
@@ -150,7 +150,7 @@ impl Program {
     async fn signal_flows(self) {
         loop {
             sleep(self.dice.pause(20, 300)).await;
-            if let Some((queue, id)) = self.some_flow((self.whim() < 60).then_some(Need::Signal)) {
+            if let Some((queue, id)) = self.some_flow((self.whim() < 60).then_some(AwaitedInput::Signal)) {
                 self.signal_flow(queue, id).await;
             }
         }
@@ -214,7 +214,7 @@ impl Program {
             );
             say!(self.world(), self.name, "verb {verb}");
             match verb {
-                0..40 if let Some(job) = self.flow_handle(Some(Need::Operator)) => {
+                0..40 if let Some(job) = self.flow_handle(Some(AwaitedInput::Operator)) => {
                     _ = self.endure(job.retry().await);
                 }
                 40..45 if let Some(job) = self.flow_handle(None) => _ = self.endure(job.retry().await),
@@ -250,7 +250,7 @@ impl Program {
         loop {
             sleep(PAUSE).await;
             self.clients.cluster.look();
-            if let Some(job) = self.flow_handle(Some(Need::Operator)) {
+            if let Some(job) = self.flow_handle(Some(AwaitedInput::Operator)) {
                 self.endure(job.retry().await);
             } else if self.clients.busy.load(Relaxed) == 0
                 && self.oracle().open_flows().is_empty()

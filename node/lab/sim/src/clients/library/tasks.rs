@@ -23,7 +23,7 @@ use crate::{
     say,
     settings::Tasks,
     topic_names::TASKS,
-    world::oracle::{Asked, Seen},
+    world::oracle::{RequestKind, SeenAttempt},
 };
 
 const ACK_TIMEOUT_MS: u64 = 300;
@@ -110,14 +110,14 @@ impl Program {
                 .map(|part| format!("{number}.{part}t"))
                 .collect();
             if self.dice.permille(300) {
-                self.watch(self.client.job(TASKS, &ids[0]).ahead(), Asked::EndAhead);
+                self.watch(self.client.job(TASKS, &ids[0]).ahead(), RequestKind::EndAhead);
             }
             let jobs: Vec<_> = ids.iter().map(|id| self.new_task(id)).collect();
             let sent = self.client.send_batch(&jobs, TIMEOUT).await;
             say!(self.world(), self.name, "{ids:?}: {sent:?}");
             self.clients.operation();
             match sent.map_err(|refused| refused.error) {
-                Ok(stored) => self.watch(self.client.job_of(TASKS, &stored[0]), Asked::End),
+                Ok(stored) => self.watch(self.client.job_of(TASKS, &stored[0]), RequestKind::End),
                 Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
                 Err(PublishError::Rejected(why))
                     if self.deletes_tasks() && Refusal::of(&why) == Some(Refusal::NoQueue) => {}
@@ -187,7 +187,7 @@ impl Program {
             job.id,
             job.offset
         );
-        self.oracle().task_seen(Seen {
+        self.oracle().task_seen(SeenAttempt {
             offset: job.offset,
             delivery: delivery.expect("a receipt ends with its delivery"),
             attempt: job.delivery.unwrap_or(0).into(),
@@ -257,7 +257,7 @@ impl Program {
                     }
                     answered => _ = self.accept(answered),
                 },
-                45..55 => self.watch(job, Asked::End),
+                45..55 => self.watch(job, RequestKind::End),
                 55 => {
                     _ = self
                         .change(

@@ -37,7 +37,7 @@ pub struct HandOut {
 
 /// All consumer groups according to the log, and what clients reported about them.
 #[derive(Default)]
-pub(super) struct Book {
+pub(super) struct GroupOracle {
     groups: BTreeMap<Name, Model>,
     /// Groups that were deleted or moved to another offset. Their acknowledgements are not checked, because the change
     /// may have undone them.
@@ -108,7 +108,7 @@ impl Model {
     }
 }
 
-impl Book {
+impl GroupOracle {
     fn name(topic: &str, group: &str) -> Name {
         (topic.to_owned(), group.to_owned())
     }
@@ -231,7 +231,7 @@ impl Oracle {
 
     /// Notes that a node has confirmed a group member's acknowledgement of the record at `offset`.
     pub fn group_acked(&self, topic: &str, group: &str, offset: u64) {
-        self.0.lock().book.acked.push((Book::name(topic, group), offset));
+        self.0.lock().book.acked.push((GroupOracle::name(topic, group), offset));
     }
 
     /// Returns whether all consumer groups are done with all records of their topics.
@@ -267,7 +267,7 @@ impl Inner {
         let GroupAction::DeadLetter { topic, offset } = &op.action else {
             let stored = self.log.model.now(&record.topic);
             if let GroupAction::Skip { next_offset } = op.action
-                && let Some(model) = self.book.groups.get(&Book::name(&record.topic, &op.group))
+                && let Some(model) = self.book.groups.get(&GroupOracle::name(&record.topic, &op.group))
                 && let Some(lost) = stored
                     .offsets()
                     .find(|offset| *offset < next_offset && !model.is_done(*offset))
@@ -280,7 +280,7 @@ impl Inner {
             self.book.apply(&record.topic, op, stored);
             return false;
         };
-        let name = Book::name(topic, &op.group);
+        let name = GroupOracle::name(topic, &op.group);
         let Some(model) = self.book.groups.get_mut(&name) else {
             return false;
         };
@@ -323,7 +323,7 @@ impl Inner {
         for (topic, name, of_node) in state.groups.iter() {
             found += 1;
             world.count(Count::GroupState);
-            let Some(model) = self.book.groups.get(&Book::name(topic, name)) else {
+            let Some(model) = self.book.groups.get(&GroupOracle::name(topic, name)) else {
                 return world.fail(format!(
                     "{who} has a group {name} of {topic}, which does not exist in the log"
                 ));

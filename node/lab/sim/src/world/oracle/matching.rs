@@ -6,7 +6,7 @@ use super::{Inner, Oracle};
 use crate::{settings::STATE_LIMITS, world::World};
 
 /// Two records that a pattern subscriber received one after the other. `after` and `until` are their Lamport times.
-pub(super) struct Step {
+pub(super) struct ConsecutiveRecords {
     who: String,
     pattern: Pattern,
     after: u64,
@@ -19,7 +19,7 @@ impl Oracle {
     /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
     /// `until` are their Lamport times. The check waits for the next look at the cluster, which may show a deletion.
     pub fn follows(&self, who: &str, pattern: &Pattern, (after, until): (u64, u64), skipped: u64) {
-        let step = Step {
+        let step = ConsecutiveRecords {
             who: who.to_owned(),
             pattern: pattern.clone(),
             after,
@@ -78,7 +78,7 @@ impl Inner {
 
     /// Checks that the subscriber missed no record between the two records of `step`. Returns `false` if the check must
     /// be repeated, because the oracle has not read the log that far.
-    fn judge_step(&self, world: &World, step: &Step) -> bool {
+    fn judge_step(&self, world: &World, step: &ConsecutiveRecords) -> bool {
         if self.log.lamport() < step.until {
             return false;
         }

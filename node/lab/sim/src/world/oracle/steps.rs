@@ -34,7 +34,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Change, State};
 
-pub(crate) use self::reports::{Need, Report, Sight};
+pub(crate) use self::reports::{AwaitedInput, Report, JobInLog};
 use self::{
     retries::Retry,
     rivals::{Lease, Rules},
@@ -47,7 +47,7 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(super) struct Steps {
+pub(super) struct StepOracle {
     /// In the order of the log, so a parent comes before its children.
     jobs: Vec<Job>,
     joins: Vec<Join>,
@@ -107,7 +107,7 @@ struct Job {
     values: BTreeMap<String, (String, u64)>,
     waits: BTreeMap<String, Wait>,
     signals: BTreeMap<String, String>,
-    /// The places in [`Steps::joins`] of its own joins, and of the join that has it as a child.
+    /// The places in [`StepOracle::joins`] of its own joins, and of the join that has it as a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
     /// Its last join, unless it has stored a value since.
@@ -224,7 +224,7 @@ fn require(holds: bool, fault: &str, job: &Job) -> Result<(), String> {
     }
 }
 
-impl Steps {
+impl StepOracle {
     /// Notes what an entry does to the jobs, and checks the reference `state` after it.
     pub(super) fn follow(
         &mut self,

@@ -24,7 +24,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Change, Key, State};
 
-pub(crate) use self::answers::{Asked, Seen};
+pub(crate) use self::answers::{RequestKind, SeenAttempt};
 use crate::{count::Count, topic_names::TASKS, world::World};
 
 #[derive(Default)]

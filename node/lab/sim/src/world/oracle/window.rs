@@ -10,21 +10,21 @@ use super::{Inner, Oracle};
 use crate::{count::Count, settings::STATE_LIMITS, world::World};
 
 /// A topic, followed by a record id or a producer's name.
-type Named = (String, String);
+type TopicAndName = (String, String);
 
 #[derive(Default)]
 pub(super) struct Window {
     pub(super) limits: WindowLimits,
     pub(super) clock_ms: u64,
     /// The remembered ids, oldest first. Each has the time at which its record was stored, by the replicated clock.
-    ids: VecDeque<(Named, u64)>,
+    ids: VecDeque<(TopicAndName, u64)>,
     /// For each remembered id, the number in the answer to a retry.
-    results: BTreeMap<Named, u64>,
+    results: BTreeMap<TopicAndName, u64>,
     /// For each producer, the highest number among its expired ids.
-    forgotten: BTreeMap<Named, u64>,
+    forgotten: BTreeMap<TopicAndName, u64>,
 }
 
-fn named(topic: &str, id: &str) -> Named {
+fn named(topic: &str, id: &str) -> TopicAndName {
     (topic.to_owned(), id.to_owned())
 }
 

@@ -8,22 +8,22 @@ use crate::Topic;
 
 /// A cache of a lane's next offsets. It affects no result, so it is not saved, and any two caches compare as equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ahead {
+pub(super) struct ReadAhead {
     /// The start of the cached range. From here to its last element, `offsets` lists every record of the lane.
     from: u64,
     /// The cached offsets in rising order, padded with zeros.
     offsets: [u64; 7],
 }
 
-impl PartialEq for Ahead {
+impl PartialEq for ReadAhead {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Ahead {}
+impl Eq for ReadAhead {}
 
-impl Ahead {
+impl ReadAhead {
     /// A cached version of [`Topic::next_in_lane`]. Every call must pass the same `lane`.
     pub(super) fn next(
         &mut self,

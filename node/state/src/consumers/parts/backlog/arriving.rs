@@ -17,29 +17,29 @@ use super::{
     locks::{Lock, Locks},
 };
 use crate::consumers::{
-    compat::Era,
-    job::{Pending, Place},
+    compat::FormatRules,
+    job::{Pending, PendingPlace},
     parts::pending::PendingJobs,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Arriving {
+pub(crate) struct RestoredJobs {
     max_attempts: Option<u64>,
     jobs: PendingJobs,
     locks: Locks,
 }
 
-impl Default for Arriving {
+impl Default for RestoredJobs {
     fn default() -> Self {
         Self::new(None)
     }
 }
 
-impl Arriving {
+impl RestoredJobs {
     fn new(max_attempts: Option<u64>) -> Self {
         Self {
             max_attempts,
-            jobs: PendingJobs::new(Era::Format5, max_attempts),
+            jobs: PendingJobs::new(FormatRules::Format5, max_attempts),
             locks: Locks::default(),
         }
     }
@@ -69,7 +69,7 @@ impl Arriving {
         let max_attempts = reader.get("limit of attempts")?;
         if self.jobs.is_empty() {
             self.max_attempts = max_attempts;
-            self.jobs.set_rules(Era::Format5, max_attempts);
+            self.jobs.set_rules(FormatRules::Format5, max_attempts);
         }
         for _ in 0..reader.count("locks")? {
             let (key, mut lock): (Arc<str>, _) = (reader.get("locked key")?, Lock::default());
@@ -81,7 +81,7 @@ impl Arriving {
             }
             self.locks.put(key, lock);
         }
-        let mut piece = PendingJobs::new(Era::Format5, self.max_attempts);
+        let mut piece = PendingJobs::new(FormatRules::Format5, self.max_attempts);
         piece.read_base(reader)?;
         piece.read_rest(reader)?;
         for (offset, job) in piece.iter() {
@@ -97,9 +97,9 @@ impl Arriving {
     fn add_job(&mut self, offset: u64, job: Pending) -> Option<()> {
         (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
         match (&job.key, job.place) {
-            (None, Place::Queued | Place::Parked) => return None,
+            (None, PendingPlace::Queued | PendingPlace::Parked) => return None,
             (None, _) => {}
-            (Some(key), Place::Queued) => _ = self.locks.queue_of(key)?.insert(offset),
+            (Some(key), PendingPlace::Queued) => _ = self.locks.queue_of(key)?.insert(offset),
             (Some(key), _) => {
                 self.locks.get(key).filter(|lock| !lock.is_taken)?;
                 let lock = self.locks.take(key)?;
@@ -118,7 +118,7 @@ impl Arriving {
 }
 
 /// Encodes all locks and jobs received so far as one piece. Checkpoints use this encoding too.
-impl Wire for Arriving {
+impl Wire for RestoredJobs {
     fn put(&self, out: &mut BytesMut) {
         put!(out, self.max_attempts, self.locks.len() as u64);
         for (key, lock) in self.locks.iter() {
@@ -140,8 +140,8 @@ impl Wire for Arriving {
 
 impl Backlog {
     /// Moves the key locks out of this backlog, and bundles them with the group's pending `jobs` for the transfer.
-    pub(crate) fn depart(&mut self, jobs: PendingJobs) -> Arriving {
-        Arriving {
+    pub(crate) fn depart(&mut self, jobs: PendingJobs) -> RestoredJobs {
+        RestoredJobs {
             max_attempts: self.definition.max_deliveries(),
             jobs,
             locks: std::mem::take(&mut self.locks),
@@ -150,7 +150,7 @@ impl Backlog {
 
     /// The inverse of [`Self::depart`]. Returns `None` if the jobs do not fit this group, for example because its
     /// attempt limit or its lanes differ.
-    pub(crate) fn receive(&mut self, arrived: &Arriving) -> Option<PendingJobs> {
+    pub(crate) fn receive(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
         let fits = arrived.max_attempts == self.definition.max_deliveries()
             && self.out_of_turn.is_empty()
             && (self.lanes.is_some() || self.lanes_agree(&arrived.jobs));

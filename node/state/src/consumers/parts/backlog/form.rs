@@ -26,13 +26,13 @@ use super::{
     cursors::Cursors,
     lane::Lane,
     lanes::Lanes,
-    locks::{Lock, Starts},
+    locks::{Lock, OffsetsByPriority},
     window::Window,
 };
 use crate::{
     consumers::{
-        compat::Era,
-        job::{LaneId, Pending, Place},
+        compat::FormatRules,
+        job::{LaneId, Pending, PendingPlace},
         key::Kind,
         parts::pending::PendingJobs,
     },
@@ -95,7 +95,7 @@ impl Backlog {
     pub(crate) fn read_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         if self.has_priorities() {
             for _ in 0..reader.count("starts of locks")? {
-                let (key, mut starts) = (reader.get("locked key")?, Starts::default());
+                let (key, mut starts) = (reader.get("locked key")?, OffsetsByPriority::default());
                 for start in &mut starts {
                     *start = reader.get("start of a lock")?;
                 }
@@ -288,7 +288,7 @@ impl Backlog {
     }
 
     /// Returns whether the backlog's copies of the era and the definition equal `era` and `definition`.
-    pub(crate) fn follows(&self, era: Era, definition: &Arc<ConsumerDefinition>) -> bool {
+    pub(crate) fn follows(&self, era: FormatRules, definition: &Arc<ConsumerDefinition>) -> bool {
         self.era == era && self.definition == *definition
     }
 
@@ -296,7 +296,7 @@ impl Backlog {
     /// values.
     pub(crate) fn lanes_agree(&self, jobs: &PendingJobs) -> bool {
         if self.lanes.is_none() {
-            let is_in_lane = |job: &Pending| job.lane > 0 || job.place == Place::Due;
+            let is_in_lane = |job: &Pending| job.lane > 0 || job.place == PendingPlace::Due;
             return !jobs.values().any(is_in_lane);
         }
         let mut restored = Self {

@@ -9,7 +9,7 @@ use std::{
 
 use wiber_protocol::settings::LanePolicy;
 
-use super::{ahead::Ahead, cursors::Cursors, window::Window};
+use super::{ahead::ReadAhead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
 /// The length of one round on the virtual clock that orders the lanes' turns. A lane gets `weight` turns per round, so
@@ -54,8 +54,8 @@ pub(super) struct Lane {
     /// The number of sleeping jobs. They are not counted in `retrying`, so they do not count towards the lane's limit
     /// on retrying jobs.
     pub sleeping: u32,
-    pub spot: Spot,
-    pub ahead: Ahead,
+    pub spot: RotationKeys,
+    pub ahead: ReadAhead,
 }
 
 impl Lane {
@@ -119,7 +119,7 @@ impl Lane {
 
 /// The values under which `Turns` currently indexes a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Spot {
+pub(super) struct RotationKeys {
     /// The lane's next turn. This field and the next five are set only while the lane may start a job.
     pub turn: Option<(u64, u64)>,
     pub weight: u32,
@@ -136,7 +136,7 @@ pub(super) fn stride(weight: u64) -> u64 {
     ROUND.div_ceil(weight)
 }
 
-impl Spot {
+impl RotationKeys {
     #[inline]
     pub(super) fn of(lane: &Lane, running: u32) -> Self {
         let (has_job, held_ms) = (lane.has_job(), Some(lane.held_until_ms()).filter(|ms| *ms > 0));

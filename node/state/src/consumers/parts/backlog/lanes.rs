@@ -17,15 +17,15 @@ use wiber_protocol::{
     settings::{GroupPolicy, LanePolicy},
 };
 
-use super::{lane::Lane, split::Sorting, turns::Turns, window::Window};
+use super::{lane::Lane, split::LaneSorting, turns::LaneRotation, window::Window};
 use crate::{
     Invariant,
-    consumers::job::{LaneId, Pending, Place},
+    consumers::job::{LaneId, Pending, PendingPlace},
     mutant,
 };
 
 /// The lanes with settings of their own.
-pub(super) type Special = BTreeMap<Arc<str>, LanePolicy>;
+pub(super) type LaneOverrides = BTreeMap<Arc<str>, LanePolicy>;
 
 fn most_lanes() -> usize {
     if cfg!(test) { 12 } else { MAX_LANES }
@@ -38,8 +38,8 @@ pub(super) struct Lanes {
     /// Whether the queue has had a job with a priority. See `priorities.rs`.
     pub has_priorities: bool,
     pub all: Vec<Option<Lane>>,
-    pub sorting: Sorting,
-    pub turns: Turns,
+    pub sorting: LaneSorting,
+    pub turns: LaneRotation,
     /// The recent deliveries of all lanes together, for the group's `rate`.
     pub window: Window,
 
@@ -188,7 +188,7 @@ impl Lanes {
             (&mut lane.running, pending.is_at_worker()),
             (
                 &mut lane.held,
-                state == JobState::Running && pending.place == Place::Held,
+                state == JobState::Running && pending.place == PendingPlace::Held,
             ),
             (
                 &mut lane.retrying,
@@ -204,8 +204,8 @@ impl Lanes {
         }
         let due = (Reverse(pending.terms.priority), offset);
         match (pending.place, adds) {
-            (Place::Due, true) => _ = lane.due.insert(due),
-            (Place::Due, false) => _ = lane.due.remove(&due),
+            (PendingPlace::Due, true) => _ = lane.due.insert(due),
+            (PendingPlace::Due, false) => _ = lane.due.remove(&due),
             _ => {}
         }
     }
@@ -226,7 +226,7 @@ impl Lanes {
     }
 
     /// Computes `usual` and `special` by combining the group's limits for lanes with each lane's own settings.
-    pub(super) fn resolve(&mut self, group: &GroupPolicy, special: &Special) {
+    pub(super) fn resolve(&mut self, group: &GroupPolicy, special: &LaneOverrides) {
         let resolve = |own: &LanePolicy| {
             let mut settings = own.clone();
             if group.lanes > 0 {

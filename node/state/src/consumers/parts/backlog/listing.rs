@@ -20,7 +20,7 @@ const MOST_VISITED: usize = 65_536;
 
 /// The facts that all lanes of a consumer share at the time `now_ms`.
 #[derive(Clone, Copy)]
-pub(crate) struct Standing<'a> {
+pub(crate) struct SharedLaneFacts<'a> {
     pub now_ms: u64,
     pub pending: &'a PendingJobs,
     pub room: LaneRoom,
@@ -38,7 +38,7 @@ impl Backlog {
     pub(crate) fn list_lanes(
         &self,
         source: Source<'_>,
-        standing: Standing<'_>,
+        standing: SharedLaneFacts<'_>,
         after: &str,
         limit: usize,
     ) -> LaneList {
@@ -159,10 +159,10 @@ impl Backlog {
         &self,
         lane: &Lane,
         (has_due, inner): (bool, Option<LaneWait>),
-        standing: Standing<'_>,
+        standing: SharedLaneFacts<'_>,
     ) -> (LaneWait, u64) {
         let (lanes, group) = (self.lanes(), &self.definition.settings);
-        let Standing { now_ms, room, .. } = standing;
+        let SharedLaneFacts { now_ms, room, .. } = standing;
         let until = |why, until_ms| (until_ms > now_ms).then_some((why, until_ms));
         let during = |why, is_so: bool| is_so.then_some((why, 0));
 

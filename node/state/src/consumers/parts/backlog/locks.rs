@@ -8,12 +8,12 @@ use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
 use crate::{
     Topic, Versions, mutant,
-    paged::{Paged, PagedSet, Sought},
+    paged::{Paged, PagedSet, SearchKey},
     table::PRIORITIES,
 };
 
 /// An offset for each of [`PRIORITIES`].
-pub(super) type Starts = [u64; PRIORITIES.len()];
+pub(super) type OffsetsByPriority = [u64; PRIORITIES.len()];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lock {
@@ -31,13 +31,13 @@ pub(super) struct Lock {
     pub queued: BTreeSet<u64>,
     /// For each priority, the offset at which the key's undelivered records begin. `from` alone is not enough, because
     /// urgent records after it may already be delivered. `None` means `from` for every priority.
-    pub starts: Option<Box<Starts>>,
+    pub starts: Option<Box<OffsetsByPriority>>,
 }
 
 impl Lock {
     /// Returns the offset at which the key's undelivered records begin, for each priority. Valid only if `has_passed`
     /// is set.
-    pub(super) fn starts(&self) -> Starts {
+    pub(super) fn starts(&self) -> OffsetsByPriority {
         self.starts.as_deref().copied().unwrap_or([self.from; _])
     }
 }
@@ -54,16 +54,16 @@ pub(super) struct Locks {
 }
 
 /// A key's hash and the key. The hash is the same on every node.
-struct Hashed<'a>(u64, &'a str);
+struct HashedKey<'a>(u64, &'a str);
 
-impl<'a> Hashed<'a> {
+impl<'a> HashedKey<'a> {
     fn of(key: &'a str) -> Self {
         let add = |hash: u64, byte| hash.rotate_left(9) ^ u64::from(byte);
         Self(key.bytes().fold(0, add), key)
     }
 }
 
-impl Sought<(u64, Arc<str>)> for Hashed<'_> {
+impl SearchKey<(u64, Arc<str>)> for HashedKey<'_> {
     fn seen_from(&self, (hash, key): &(u64, Arc<str>)) -> Ordering {
         hash.cmp(&self.0).then_with(|| (**key).cmp(self.1))
     }
@@ -75,7 +75,7 @@ impl Locks {
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
-        self.by_key.contains_key(&Hashed::of(key))
+        self.by_key.contains_key(&HashedKey::of(key))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -100,7 +100,7 @@ impl Locks {
     }
 
     pub(super) fn set_passed_count(&mut self, key: &Arc<str>, count: u32) {
-        if let Some(lock) = self.by_key.get_mut(&Hashed::of(key)) {
+        if let Some(lock) = self.by_key.get_mut(&HashedKey::of(key)) {
             let old = std::mem::replace(&mut lock.passed_count, count);
             self.passed_sum = self.passed_sum + u64::from(count) - u64::from(old);
         }
@@ -108,7 +108,7 @@ impl Locks {
 
     pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
         self.by_key
-            .get(&Hashed::of(key))
+            .get(&HashedKey::of(key))
             .filter(|lock| lock.has_passed)
             .map(|lock| lock.from)
     }
@@ -128,12 +128,12 @@ impl Locks {
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&Lock> {
-        self.by_key.get(&Hashed::of(key))
+        self.by_key.get(&HashedKey::of(key))
     }
 
     /// Returns the jobs that wait for the lock of `key`.
     pub(super) fn queue_of(&mut self, key: &str) -> Option<&mut BTreeSet<u64>> {
-        Some(&mut self.by_key.get_mut(&Hashed::of(key))?.queued)
+        Some(&mut self.by_key.get_mut(&HashedKey::of(key))?.queued)
     }
 
     /// Returns the sum of [`Lock::passed_count`].
@@ -142,7 +142,7 @@ impl Locks {
     }
 
     pub(super) fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
-        let lock = self.by_key.remove(&Hashed::of(key))?;
+        let lock = self.by_key.remove(&HashedKey::of(key))?;
         if !lock.is_taken {
             self.ready.remove(&(lock.from, key.clone()));
         }
@@ -161,19 +161,19 @@ impl Locks {
         if !lock.is_taken {
             self.ready.insert((lock.from, key.clone()));
         }
-        self.by_key.insert((Hashed::of(&key).0, key), lock);
+        self.by_key.insert((HashedKey::of(&key).0, key), lock);
     }
 }
 
 /// The locked keys whose records a search has just skipped. The search uses them to jump over a long backlog: if the
 /// record counts of these keys add up to the size of a range, that range has no deliverable record.
 #[derive(Default)]
-pub(super) struct Passed<'a> {
+pub(super) struct SkippedKeys<'a> {
     keys: BTreeSet<&'a str>,
     records: usize,
 }
 
-impl<'a> Passed<'a> {
+impl<'a> SkippedKeys<'a> {
     /// Notes that the search has skipped a record of the locked `key`. After enough calls, tries to jump over a whole
     /// run of locked records at the start of the offset range `later`.
     ///

@@ -13,13 +13,13 @@ use std::{
 
 use super::{
     Backlog,
-    locks::{Lock, Starts},
+    locks::{Lock, OffsetsByPriority},
 };
 use crate::{
     Invariant,
     consumers::{
         context::Source,
-        job::{Pending, Place},
+        job::{Pending, PendingPlace},
     },
     mutant::{self, Mutant},
     paged::Paged,
@@ -33,7 +33,7 @@ const MOST_COUNTED_KEYS: usize = 8_192;
 impl Backlog {
     /// Returns, for each priority, the offset at which the skipped records of `key` begin ([`Lock::starts`]). `from`
     /// must be the key's `Lock::from`. Without priorities, `from` is the answer, which saves a lookup.
-    fn starts_of(&self, key: &str, from: u64) -> Starts {
+    fn starts_of(&self, key: &str, from: u64) -> OffsetsByPriority {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
     }
@@ -43,7 +43,7 @@ impl Backlog {
     fn passed_ranges(
         &self,
         key: &str,
-        starts: Starts,
+        starts: OffsetsByPriority,
         source: Source<'_>,
     ) -> impl Iterator<Item = (i8, Range<u64>)> {
         let range = move |&priority: &i8| {
@@ -58,7 +58,7 @@ impl Backlog {
 
     /// `starts` has one offset for each priority. Advances each offset to the first passed record of `key` that has
     /// this priority and is not cancelled. Returns the lowest offset found.
-    fn advance_starts(&self, key: &str, starts: &mut Starts, source: Source<'_>) -> Option<u64> {
+    fn advance_starts(&self, key: &str, starts: &mut OffsetsByPriority, source: Source<'_>) -> Option<u64> {
         let firsts = self
             .passed_ranges(key, *starts, source)
             .filter_map(|(priority, offsets)| {
@@ -83,7 +83,7 @@ impl Backlog {
 
     /// Builds a lock that no job holds, and that points to the next skipped record of `key` at or after `starts`.
     /// Returns `None` if there is no such record.
-    fn lock_of_passed(&self, key: &str, mut starts: Starts, source: Source<'_>) -> Option<Lock> {
+    fn lock_of_passed(&self, key: &str, mut starts: OffsetsByPriority, source: Source<'_>) -> Option<Lock> {
         Some(Lock {
             from: self.advance_starts(key, &mut starts, source)?,
             has_passed: true,
@@ -340,9 +340,9 @@ impl Backlog {
         let mut out_of_turn = BTreeSet::new();
         for (offset, pending) in jobs.iter() {
             match (&pending.key, pending.place) {
-                (None, Place::Queued | Place::Parked) => return false,
+                (None, PendingPlace::Queued | PendingPlace::Parked) => return false,
                 (None, _) => {}
-                (Some(key), Place::Queued) => _ = expected.entry(key).or_default().1.insert(*offset),
+                (Some(key), PendingPlace::Queued) => _ = expected.entry(key).or_default().1.insert(*offset),
                 (Some(key), _) if self.is_out_of_turn(*offset) && pending.is_at_worker() => {
                     out_of_turn.insert(*offset);
                     expected.entry(key).or_default().1.insert(*offset);

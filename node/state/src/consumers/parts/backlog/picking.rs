@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Backlog, cursors::Cursor, lane::Lane, locks::Passed, plan::Plan};
+use super::{Backlog, cursors::Cursor, lane::Lane, locks::SkippedKeys, plan::Plan};
 use crate::{
     consumers::{
         context::Source,
@@ -281,7 +281,7 @@ impl Backlog {
         steps: &mut usize,
         source: Source<'_>,
     ) -> Option<u64> {
-        let (topic, mut passed, mut locked) = (source.topic, Passed::default(), BTreeMap::new());
+        let (topic, mut passed, mut locked) = (source.topic, SkippedKeys::default(), BTreeMap::new());
         if self.lanes().get(id).backlog.get(priority).from < topic.log_start_offset {
             self.recount(id, priority, &mut 0, source);
         }

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Backlog, locks::Passed};
+use super::{Backlog, locks::SkippedKeys};
 use crate::{
     consumers::context::Source,
     mutant::{self, Mutant},
@@ -108,7 +108,7 @@ impl Backlog {
         is_full: impl Fn(&Plan) -> bool,
     ) {
         let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
-        let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
+        let (mut steps, mut taken, mut passed) = (0, HashSet::new(), SkippedKeys::default());
         let (topic, mut records) = (source.topic, selector.scan_keys(source.topic, plan.next));
         while let Some((offset, key, size)) = records.next() {
             plan.is_unfinished = steps >= most_steps;
@@ -140,7 +140,7 @@ impl Backlog {
             } else if let Some(size) = size {
                 plan.add(offset, size);
                 taken.extend(key.filter(|_| by_key));
-                passed = Passed::default();
+                passed = SkippedKeys::default();
             }
         }
     }

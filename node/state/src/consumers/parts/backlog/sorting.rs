@@ -21,7 +21,7 @@ use super::{
     lane::Lane,
     lanes::Lanes,
     plan_steps,
-    split::{Earlier, Sorting, hash_of},
+    split::{OffsetsBeforeSplit, LaneSorting, hash_of},
 };
 use crate::{
     Topic,
@@ -31,7 +31,7 @@ use crate::{
 /// Minimum time between two *reviews*, which recount the backlogs. Above 10,000 lanes, the time grows in proportion to
 /// the number of lanes.
 const REVIEW_MS: u64 = 1_000;
-/// A NATS consumer with at most this many lanes keeps [`Sorting::low`] exact. The acknowledgement floor that NATS
+/// A NATS consumer with at most this many lanes keeps [`LaneSorting::low`] exact. The acknowledgement floor that NATS
 /// clients see depends on that value.
 const FEW_LANES: usize = 64;
 
@@ -97,13 +97,13 @@ impl Lanes {
             (lane.has_rest, lane.free_keys, lane.ahead) = Default::default();
         });
         self.backlog = 0;
-        self.sorting = Sorting {
+        self.sorting = LaneSorting {
             is_behind: true,
             holds_jobs: true,
             awaits_worker: has_filter,
             indexed_to: self.sorting.indexed_to.min(topic.high_watermark + 1),
             pending_from: Some(0),
-            ..Sorting::default()
+            ..LaneSorting::default()
         };
     }
 
@@ -120,7 +120,7 @@ impl Lanes {
                 })
                 .collect();
             let (parts, end) = (self.parts, self.sorted_to(next));
-            self.sorting.remember(Earlier { parts, from, end });
+            self.sorting.remember(OffsetsBeforeSplit { parts, from, end });
         }
         self.edit_all(|lane| {
             lane.backlog.clear();

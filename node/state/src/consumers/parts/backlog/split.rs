@@ -2,7 +2,7 @@
 //!
 //! A lane takes the jobs of one priority from the backlog in offset order. So one offset per lane and priority says
 //! which jobs still wait. A *split* is the division into lanes for one value of the setting `lanes`. When the split
-//! changes, the old offsets are kept as an [`Earlier`], and the backlog is sorted again.
+//! changes, the old offsets are kept as an [`OffsetsBeforeSplit`], and the backlog is sorted again.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct Sorting {
+pub(super) struct LaneSorting {
     /// Whether the consumer still has jobs to sort into lanes.
     pub is_behind: bool,
     /// Whether jobs are held back until the backlog is sorted into lanes.
@@ -36,7 +36,7 @@ pub(super) struct Sorting {
     /// Whether `unsorted` was counted with an earlier filter.
     pub has_new_filter: bool,
     /// The lanes' offsets in earlier splits. There is at most one element for each value of the setting `lanes`.
-    pub earlier: Vec<Earlier>,
+    pub earlier: Vec<OffsetsBeforeSplit>,
     /// A lower bound for the offsets of all jobs in the lanes' backlogs.
     pub low: u64,
     /// The next recount of the lanes' backlogs: `(time in milliseconds, first lane to recount)`.
@@ -45,7 +45,7 @@ pub(super) struct Sorting {
 
 /// The offsets that the lanes had reached when the split changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Earlier {
+pub(super) struct OffsetsBeforeSplit {
     pub parts: u64,
     /// The offset that each lane had reached, for each priority. The map's key is a hash of lane name and priority,
     /// because a lane's name is part of a record's key, which may have to be erased.
@@ -63,13 +63,13 @@ pub(super) fn hash_of(lane: &str, priority: i8) -> (u64, u64) {
     )
 }
 
-impl Earlier {
+impl OffsetsBeforeSplit {
     fn reach(&self, hash: (u64, u64)) -> u64 {
         self.from.get(&hash).copied().unwrap_or(self.end)
     }
 }
 
-impl Sorting {
+impl LaneSorting {
     /// Returns how far the lane of `key` had advanced for `priority` under earlier splits: the highest offset, or 0 if
     /// there is none.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
@@ -83,7 +83,7 @@ impl Sorting {
             .unwrap_or(0)
     }
 
-    pub(super) fn remember(&mut self, mut split: Earlier) {
+    pub(super) fn remember(&mut self, mut split: OffsetsBeforeSplit) {
         if let Some(older) = self
             .earlier
             .extract_if(.., |older| older.parts == split.parts)
@@ -98,6 +98,6 @@ impl Sorting {
 }
 
 wire! { Compact:
-    struct Sorting { is_behind, holds_jobs, awaits_worker, indexed_to, pending_from, keys_from, again_from, unsorted, has_new_filter, earlier, low, review }
-    struct Earlier { parts, from, end }
+    struct LaneSorting { is_behind, holds_jobs, awaits_worker, indexed_to, pending_from, keys_from, again_from, unsorted, has_new_filter, earlier, low, review }
+    struct OffsetsBeforeSplit { parts, from, end }
 }

@@ -1,7 +1,7 @@
 //! Indexes the lanes, so that choosing the next lane needs no scan. A lane's *turn* is the virtual time of its next
 //! delivery. Its *share* is its part of the running jobs, in proportion to its weight. `rotation.rs` has the rules.
 
-use super::lane::{Lane, ROUND, Spot, stride};
+use super::lane::{Lane, ROUND, RotationKeys, stride};
 use crate::{
     consumers::job::LaneId,
     mutant::{self, Mutant},
@@ -11,7 +11,7 @@ use crate::{
 type Order = PagedSet<((u64, u64), LaneId)>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Turns {
+pub(super) struct LaneRotation {
     /// The virtual time of the last delivery.
     pub time: u64,
     /// The number of turns given so far. It breaks ties between turns with the same time.
@@ -39,7 +39,7 @@ pub(super) struct Turns {
     pub retrying: u64,
 }
 
-impl Turns {
+impl LaneRotation {
     /// Returns a new turn at the virtual time `time`. It sorts after all existing turns with the same time.
     pub(super) fn at(&mut self, time: u64) -> (u64, u64) {
         self.count += 1;
@@ -78,7 +78,7 @@ impl Turns {
     }
 
     pub(super) fn index(&mut self, id: LaneId, lane: &mut Lane) {
-        let (old, new) = (&lane.spot, Spot::of(lane, self.running_of(lane)));
+        let (old, new) = (&lane.spot, RotationKeys::of(lane, self.running_of(lane)));
         self.next.reindex(id, old.rank_in_next(), new.rank_in_next());
         self.above_share
             .reindex(id, old.rank_above_share(), new.rank_above_share());
@@ -94,7 +94,7 @@ impl Turns {
     }
 
     /// Returns whether a lane runs fewer jobs than its share. The share is computed as if one more job had started.
-    pub(super) fn is_within_share(&self, spot: Spot) -> bool {
+    pub(super) fn is_within_share(&self, spot: RotationKeys) -> bool {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
 

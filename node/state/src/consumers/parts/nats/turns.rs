@@ -6,16 +6,16 @@
 
 use std::sync::Arc;
 
-/// Maximum number of nodes in `Turns`. If another node is added, the node at the front is forgotten.
+/// Maximum number of nodes in `NodeRotation`. If another node is added, the node at the front is forgotten.
 const MAX_NODES: usize = 16;
 /// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
 const MAX_MISSED: u64 = 2;
 
 /// The nodes that have asked for messages, in the order of their turns, each with its number of missed turns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Turns(pub(crate) Vec<(Arc<str>, u64)>);
+pub struct NodeRotation(pub(crate) Vec<(Arc<str>, u64)>);
 
-impl Turns {
+impl NodeRotation {
     /// Returns how many nodes get their turn before `node`.
     pub fn ahead_of(&self, node: &str) -> usize {
         self.position(node).unwrap_or(0)

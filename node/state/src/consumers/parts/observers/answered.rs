@@ -19,7 +19,7 @@ const ALL_RANGES: usize = 131_072;
 
 /// The answers to the deliveries of one group, by the numbers of the deliveries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answered {
+pub(crate) struct RecentAnswers {
     /// Runs of deliveries with the same answer: maps the first delivery number to `(last delivery number, answer)`. A
     /// group without failures has few runs.
     ranges: BTreeMap<u64, (u64, LastAnswer)>,
@@ -28,15 +28,15 @@ pub(crate) struct Answered {
 }
 
 /// Always equal: the contents depend on when the node started, and must not make two states differ.
-impl PartialEq for Answered {
+impl PartialEq for RecentAnswers {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Answered {}
+impl Eq for RecentAnswers {}
 
-impl Answered {
+impl RecentAnswers {
     /// Returns an empty value for a group that was just loaded. The answers to its first `deliveries` deliveries are
     /// unknown.
     pub(crate) fn after(deliveries: u64) -> Self {
@@ -127,7 +127,7 @@ mod tests {
             answers in prop::collection::vec((1_u64..20, prop::sample::select(&ANSWERS[..])), 0..60),
             most in 1_usize..30,
         ) {
-            let (mut answered, mut all) = (Answered::default(), BTreeMap::new());
+            let (mut answered, mut all) = (RecentAnswers::default(), BTreeMap::new());
             for (delivery, answer) in answers {
                 answered.note(delivery, answer);
                 answered.trim(most);
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn acknowledgements_in_any_order_become_one_range() {
-        let mut answered = Answered::after(3);
+        let mut answered = RecentAnswers::after(3);
         for delivery in [5, 9, 7, 6, 8] {
             answered.note(delivery, LastAnswer::Acked);
         }

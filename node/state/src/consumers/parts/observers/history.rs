@@ -29,7 +29,7 @@ const MAX_ERROR_BYTES: usize = 200;
 
 /// One event in a job's history, such as a delivery or a timeout. [`LifeStep`] explains the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(crate) struct HistoryEvent {
     log_index: u64,
     pub at_ms: u64,
     offset: u64,
@@ -41,27 +41,27 @@ pub(crate) struct Step {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct History {
-    plain: VecDeque<Step>,
-    failed: VecDeque<Step>,
+    plain: VecDeque<HistoryEvent>,
+    failed: VecDeque<HistoryEvent>,
     forgotten_until_ms: Option<u64>,
-    /// The sum of [`Step::error_bytes`].
+    /// The sum of [`HistoryEvent::error_bytes`].
     error_bytes: usize,
 }
 
 wiber_protocol::wire! { Compact:
-    struct Step { log_index, at_ms, offset, attempt, number, kind, text }
+    struct HistoryEvent { log_index, at_ms, offset, attempt, number, kind, text }
 }
 
 wiber_protocol::wire_with! { Compact, History,
     |history, out| put!(out, history.plain, history.failed, history.forgotten_until_ms),
     |reader, what| {
-        let (plain, failed): (_, VecDeque<Step>) = (reader.get(what)?, reader.get(what)?);
-        let error_bytes = failed.iter().map(Step::error_bytes).sum();
+        let (plain, failed): (_, VecDeque<HistoryEvent>) = (reader.get(what)?, reader.get(what)?);
+        let error_bytes = failed.iter().map(HistoryEvent::error_bytes).sum();
         Ok(Self { plain, failed, forgotten_until_ms: reader.get(what)?, error_bytes })
     }
 }
 
-impl Step {
+impl HistoryEvent {
     fn error_bytes(&self) -> usize {
         let error = self.text.as_deref().filter(|_| self.has_error());
         error.map_or(0, str::len)
@@ -138,7 +138,7 @@ impl History {
 
     /// Returns the steps whose log index is at least `first_index`. Earlier steps may belong to a deleted topic of the
     /// same name.
-    fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
+    fn since(&self, first_index: u64) -> impl Iterator<Item = &HistoryEvent> {
         self.failed
             .iter()
             .chain(&self.plain)
@@ -152,7 +152,7 @@ impl History {
         offset: u64,
         job: Option<&Pending>,
         context: &Context<'_>,
-    ) -> &mut Step {
+    ) -> &mut HistoryEvent {
         let attempt = job.map_or((kind == Kind::Delivered).into(), |job| job.attempts);
         let is_plain = match kind {
             Kind::Delivered | Kind::Acknowledged | Kind::Unsent => {
@@ -170,7 +170,7 @@ impl History {
         } else {
             &mut self.failed
         };
-        steps.push_back_mut(Step {
+        steps.push_back_mut(HistoryEvent {
             log_index: context.log_index,
             at_ms: context.date_ms,
             offset,
@@ -184,7 +184,7 @@ impl History {
     /// Attaches the worker's `error` to the nack or rejection that the entry `log_index` has just recorded for the job
     /// at `offset`. A long error is truncated: its start is kept, or its end if `keeps_end` is true.
     pub(crate) fn add_error(&mut self, offset: u64, error: &str, log_index: u64, keeps_end: bool) {
-        let is_it = |step: &&mut Step| {
+        let is_it = |step: &&mut HistoryEvent| {
             (step.offset, step.log_index) == (offset, log_index)
                 && matches!(step.kind, Kind::Nacked | Kind::Rejected)
         };
@@ -203,7 +203,7 @@ impl History {
     /// Returns `(log index, offset)` of each step whose error text is outdated. An error text is outdated if the job's
     /// record is deleted and no dead letter of the job is stored.
     pub(crate) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
-        let holds = |name: &str, offset, step: &Step| {
+        let holds = |name: &str, offset, step: &HistoryEvent| {
             topics
                 .get(name)
                 .is_some_and(|topic| topic.holds(offset, step.log_index))
@@ -249,7 +249,7 @@ impl History {
             .filter(|step| step.offset == offset)
             .collect();
         steps.sort_by_key(|step| step.log_index);
-        let shown = |step: &Step| LifeStep {
+        let shown = |step: &HistoryEvent| LifeStep {
             at_ms: step.at_ms.cast_signed(),
             kind: step.kind,
             attempt: step.attempt,

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, sync::Arc};
 use wiber_protocol::{lanes::LaneRun, life::LifeStepKind as Step};
 
 use crate::{
-    consumers::job::{Pending, Steps},
+    consumers::job::{Pending, StepUse},
     paged::Paged,
 };
 
@@ -38,7 +38,7 @@ pub struct Attempts {
 }
 
 #[derive(Clone, Debug)]
-struct Run {
+struct TimedAttempt {
     delivery: u64,
     lane: Arc<str>,
     start_ms: u64,
@@ -53,7 +53,7 @@ struct Readings {
     /// The attempts being timed, each as `(offset, delivery number, start time in milliseconds)`.
     timed: [Option<(u64, u64, u64)>; TIMED],
     /// The recent attempts of jobs that belong to a lane, sorted by delivery number.
-    runs: VecDeque<Run>,
+    runs: VecDeque<TimedAttempt>,
 }
 
 /// The readings of one consumer. They are allocated at the first delivery.
@@ -97,7 +97,7 @@ impl Meter {
         let has_failed = match step {
             Step::Delivered => {
                 of.attempts.started += 1;
-                if pending.attempts == 1 && pending.copy.is_none() && pending.steps == Steps::None {
+                if pending.attempts == 1 && pending.copy.is_none() && pending.steps == StepUse::None {
                     of.newest_start = Some((offset, date_ms));
                 }
                 if let Some(free) = of
@@ -108,7 +108,7 @@ impl Meter {
                     *free = Some((offset, delivery, date_ms));
                 }
                 let (start_ms, end) = (date_ms, None);
-                of.runs.extend(lane.cloned().map(|lane| Run {
+                of.runs.extend(lane.cloned().map(|lane| TimedAttempt {
                     delivery,
                     lane,
                     start_ms,

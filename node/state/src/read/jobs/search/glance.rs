@@ -11,19 +11,19 @@ use crate::{
 
 /// What the first pass of a search has learned about one job.
 #[derive(Debug, Default)]
-pub struct Glance {
+pub struct SearchCandidate {
     pub serial: u64,
     /// The time at which the job was enqueued. For a job that was delayed, the time at which the delay ended.
     pub at_ms: Option<i64>,
     /// Whether the job must be loaded and tested even if its `records` lack the search text.
     pub is_suspect: bool,
-    /// The records to search for the text, each as `(index into the topics, offset)`. See [`Glance::topics`].
+    /// The records to search for the text, each as `(index into the topics, offset)`. See [`SearchCandidate::topics`].
     pub records: Vec<(usize, u64)>,
     /// The total size of `records`.
     pub bytes: u64,
 }
 
-impl Glance {
+impl SearchCandidate {
     /// Returns the names of the topics that a search reads: `[the queue's topic, the topic of notes, results.<queue>]`.
     pub fn topics(queue: &str) -> [String; 3] {
         [
@@ -43,26 +43,26 @@ impl State {
         filter: &JobFilter,
         range: (SearchPosition, usize),
         mut has_text: impl FnMut(&str) -> bool,
-    ) -> SearchStep<Glance> {
+    ) -> SearchStep<SearchCandidate> {
         let Some(number) = self.jobs.number_of(queue) else {
             return (Vec::new(), None);
         };
         let (register, topics) = (
             self.jobs.register(number),
-            Glance::topics(queue).map(|name| self.topics.get(&name)),
+            SearchCandidate::topics(queue).map(|name| self.topics.get(&name)),
         );
         self.visit_jobs(number, filter, range, |slot: Slot, card: Option<Card>| {
-            let mut glance = Glance {
+            let mut glance = SearchCandidate {
                 serial: card.as_ref().map_or(slot.serial(), |card| card.serial(slot)),
                 at_ms: card
                     .as_ref()
                     .map(|card| arrival_ms(card).cast_signed())
                     .filter(|ms| *ms > 0),
                 is_suspect: self.may_match(register, slot, card.as_ref(), filter),
-                ..Glance::default()
+                ..SearchCandidate::default()
             };
             // List the records in which to search for the text. Skip this for a delayed job, a job with a dead letter,
-            // and an open job with errors, because some of their texts are stored outside `Glance::topics`. Those jobs
+            // and an open job with errors, because some of their texts are stored outside `SearchCandidate::topics`. Those jobs
             // keep `is_suspect`, so the second pass loads them.
             if let Some((offset, card)) = slot.offset().zip(card)
                 && glance.is_suspect

@@ -3,7 +3,7 @@
 use wiber_protocol::work::GroupChanges;
 
 use super::*;
-use crate::{Address, Export, Relatives, tests::restores::Post};
+use crate::{Address, Export, OmittedQueueLinks, tests::restores::Post};
 
 impl Case {
     fn backup(&self, queues: &[&str], gap_ms: u64) -> Export {
@@ -110,9 +110,9 @@ fn a_restored_parent_waits_only_for_restored_children() {
     let export = case.backup(&["q"], 0);
     assert_eq!(
         export.relatives()["far"],
-        Relatives {
+        OmittedQueueLinks {
             open_children: 1,
-            ..Relatives::default()
+            ..OmittedQueueLinks::default()
         }
     );
     assert_eq!(case.backup(&["far"], 0).relatives()["q"].orphans, 1);

@@ -27,7 +27,7 @@ use crate::{
     say,
     topic_names::PAIRS,
     wait::until,
-    world::oracle::{Need, Sight},
+    world::oracle::{AwaitedInput, JobInLog},
 };
 
 /// The ids of the main job and of its first child.
@@ -36,7 +36,7 @@ const CHILD: &str = "child";
 /// The key of all jobs, and their unique name.
 const NAME: &str = "k";
 
-struct Meeting {
+struct FeaturePairRun {
     program: Program,
     queue: &'static str,
     pair: Pair,
@@ -53,7 +53,7 @@ impl Clients {
         let clients = Self::idle(cluster, 1);
         tokio::spawn(clients.publisher(0).run());
         for ((number, queue), pair) in (0..).zip(PAIRS).zip(&cluster.world.settings().pairs) {
-            let meeting = Meeting {
+            let meeting = FeaturePairRun {
                 program: clients.flow_program("pair", number, true),
                 queue,
                 pair: *pair,
@@ -67,7 +67,7 @@ impl Clients {
     }
 }
 
-impl Meeting {
+impl FeaturePairRun {
     async fn run(self) {
         let program = &self.program;
         sleep(program.dice.pause(0, 6_000)).await;
@@ -156,7 +156,7 @@ impl Meeting {
             Feature::Signal => self.await_job(id, |job| job.waits > 0).await,
             Feature::HeldKeys => {
                 self.rejects.store(true, Relaxed);
-                self.await_job(id, |job| job.need == Some(Need::Operator)).await;
+                self.await_job(id, |job| job.need == Some(AwaitedInput::Operator)).await;
                 self.rejects.store(false, Relaxed);
             }
             Feature::Timeout => {
@@ -198,7 +198,7 @@ impl Meeting {
         if self.pair == [Feature::HeldKeys, Feature::Signal] {
             self.program.signal_flow(self.queue, MAIN.to_owned()).await;
         }
-        while let Some(need @ (Need::Signal | Need::Operator)) = self.sight(MAIN).need {
+        while let Some(need @ (AwaitedInput::Signal | AwaitedInput::Operator)) = self.sight(MAIN).need {
             self.help(MAIN.to_owned(), need).await;
         }
     }
@@ -209,18 +209,18 @@ impl Meeting {
             self.program.clients.cluster.look();
             let mut jobs = self.program.oracle().open_flows();
             jobs.retain(|(queue, ..)| *queue == self.queue);
-            let first = jobs.into_iter().min_by_key(|(.., need)| *need == Need::Nothing);
+            let first = jobs.into_iter().min_by_key(|(.., need)| *need == AwaitedInput::Nothing);
             let Some((_, id, need)) = first else { return };
             self.help(id, need).await;
         }
     }
 
-    async fn help(&self, id: String, need: Need) {
+    async fn help(&self, id: String, need: AwaitedInput) {
         let (program, job) = (&self.program, self.program.client.job(self.queue, &id));
         match need {
-            Need::Nothing => {}
-            Need::Signal => program.signal_flow(self.queue, id).await,
-            Need::Operator => {
+            AwaitedInput::Nothing => {}
+            AwaitedInput::Signal => program.signal_flow(self.queue, id).await,
+            AwaitedInput::Operator => {
                 // The job that has taken the unique name waits for the key of this job.
                 if program.endure(job.retry().await).is_some_and(|of| of.skipped > 0) {
                     program.endure(job.cancel().await);
@@ -230,11 +230,11 @@ impl Meeting {
         sleep(PAUSE).await;
     }
 
-    fn sight(&self, id: &str) -> Sight {
+    fn sight(&self, id: &str) -> JobInLog {
         self.program.oracle().sight(self.queue, id)
     }
 
-    async fn await_job(&self, id: &str, holds: impl Fn(Sight) -> bool) {
+    async fn await_job(&self, id: &str, holds: impl Fn(JobInLog) -> bool) {
         until(|| holds(self.sight(id))).await;
     }
 

@@ -15,7 +15,7 @@ use crate::{
     count::Count,
     say,
     topic_names::{NEVER_MS, TASKS},
-    world::oracle::{Asked, Shown},
+    world::oracle::{RequestKind, Shown},
 };
 
 impl Clients {
@@ -42,14 +42,14 @@ impl Program {
     }
 
     pub(super) async fn read_task(&self, id: &str) {
-        let tag = self.oracle().task_asked(id, Asked::Record);
+        let tag = self.oracle().task_asked(id, RequestKind::Record);
         if let Some(record) = self.accept(self.client.job(TASKS, id).get().await) {
             self.told(tag, record);
         }
     }
 
     /// Begins a wait, with the library or at any node. It has no timeout, which would hide a missed end.
-    pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: Asked) {
+    pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: RequestKind) {
         if !self.has_records() {
             return;
         }
@@ -68,13 +68,13 @@ impl Program {
         });
     }
 
-    async fn wait_at_any_node(&self, job: &JobHandle, asked: Asked, tag: u64) -> Option<()> {
+    async fn wait_at_any_node(&self, job: &JobHandle, asked: RequestKind, tag: u64) -> Option<()> {
         let mut wire = self.clients.connect(&self.dice)?;
         let serial = job
             .serial()
             .map(|serial| format!(" --serial {serial}"))
             .unwrap_or_default();
-        let ahead = if asked == Asked::EndAhead { " --ahead" } else { "" };
+        let ahead = if asked == RequestKind::EndAhead { " --ahead" } else { "" };
         wire.send(&format!("WAIT {TASKS} {} --tag {tag}{serial}{ahead}", job.id()))
             .await?;
         loop {

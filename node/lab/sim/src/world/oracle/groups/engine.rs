@@ -19,7 +19,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Consumer, Grant, Key, State};
 
-use super::{Book, HandOut, Inner, Model, Oracle, Status, is_made_of};
+use super::{GroupOracle, HandOut, Inner, Model, Oracle, Status, is_made_of};
 use crate::{
     count::Count,
     topic_names::JOBS,
@@ -43,7 +43,7 @@ pub(super) struct Account {
     /// The holders that a full disk has excused. A worker may see their attempts again.
     excused: BTreeSet<u64>,
     /// The deliveries without an answer, by their numbers.
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, HeldJob>,
     /// The last delivered offset of each key.
     keys: BTreeMap<String, u64>,
     rejected: BTreeSet<u64>,
@@ -55,7 +55,7 @@ pub(super) struct Account {
     settings: BTreeMap<&'static str, wiber_protocol::settings::Value>,
 }
 
-struct Held {
+struct HeldJob {
     token: u64,
     offset: u64,
     /// The time of the delivery, or of the last answer to an earlier delivery of the same holder.
@@ -317,7 +317,7 @@ impl Inner {
                 self.log.model.now(topic),
             );
         }
-        let Some(model) = self.book.groups.get_mut(&Book::name(topic, &op.group)) else {
+        let Some(model) = self.book.groups.get_mut(&GroupOracle::name(topic, &op.group)) else {
             return world.fail(format!("{op:?} is accepted, but {topic} has no such group"));
         };
         match &op.action {
@@ -359,7 +359,7 @@ impl Inner {
         match &op.action {
             GroupAction::DeadLetter { topic, offset } => {
                 let (Some(model), Some(original)) = (
-                    self.book.groups.get_mut(&Book::name(topic, &op.group)),
+                    self.book.groups.get_mut(&GroupOracle::name(topic, &op.group)),
                     self.log.record(topic, *offset),
                 ) else {
                     return world.fail(format!("the dead letter {record:?} has no original"));
@@ -384,7 +384,7 @@ impl Inner {
                 }
             }
             GroupAction::Ack { offsets } => {
-                if let Some(model) = self.book.groups.get_mut(&Book::name(&record.topic, &op.group)) {
+                if let Some(model) = self.book.groups.get_mut(&GroupOracle::name(&record.topic, &op.group)) {
                     offsets
                         .iter()
                         .flat_map(Clone::clone)
@@ -451,7 +451,7 @@ impl Inner {
                         model.check_order(world, offset, key, stored);
                         model.account.held.insert(
                             sequence,
-                            Held {
+                            HeldJob {
                                 token: holder.token,
                                 offset,
                                 since_ms: now_ms,

@@ -21,7 +21,7 @@ use wiber_protocol::{
 use wiber_state::{Change, Key, State, Topic};
 
 use self::jobs::Jobs;
-use super::{Book, HandOut, Oracle};
+use super::{GroupOracle, HandOut, Oracle};
 use crate::{count::Count, topic_names::QUEUES, world::World};
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ struct Stored {
 
 /// The log entry that is checked.
 #[derive(Clone, Copy)]
-struct Step<'a> {
+struct CheckedEntry<'a> {
     world: &'a World,
     /// The reference after the entry.
     state: &'a State,
@@ -129,7 +129,7 @@ impl Queue {
         }
     }
 
-    fn store(&mut self, step: Step<'_>, record: &Record, offset: u64) {
+    fn store(&mut self, step: CheckedEntry<'_>, record: &Record, offset: u64) {
         if offset != self.end() + 1 || self.ids.values().any(|id| *id == record.id) {
             step.world
                 .fail(format!("{} is stored twice, or not at the end", record.id));
@@ -174,7 +174,7 @@ impl Queue {
     }
 
     /// Notes an accepted request to a group, which may create the group and the topic.
-    fn work(&mut self, step: Step<'_>, topic: &str, op: &WorkOp, outcome: WorkOutcome) {
+    fn work(&mut self, step: CheckedEntry<'_>, topic: &str, op: &WorkOp, outcome: WorkOutcome) {
         if matches!(outcome, WorkOutcome::NeedsLanes | WorkOutcome::NoLane) {
             return;
         }
@@ -202,7 +202,7 @@ impl Queue {
     }
 
     /// Checks the records that the entry has deleted, and then the groups.
-    fn audit(&mut self, step: Step<'_>, name: &str, is_cut: bool) {
+    fn audit(&mut self, step: CheckedEntry<'_>, name: &str, is_cut: bool) {
         let is_gone = |offset: &u64| !is_stored(step.state, name, *offset);
         let is_cut = is_cut && self.settings.is_none();
         let gone: Vec<_> = self.records.live.keys().copied().filter(is_gone).collect();
@@ -266,7 +266,7 @@ impl Queue {
     }
 }
 
-impl Book {
+impl GroupOracle {
     /// Notes what an entry does to the queues, and checks the reference `state` after it.
     pub(in crate::world::oracle) fn follow_queues(
         &mut self,
@@ -275,7 +275,7 @@ impl Book {
         outcomes: &[PublishOutcome],
         state: &State,
     ) {
-        let (step, all) = (Step { world, state }, &mut self.queues.all);
+        let (step, all) = (CheckedEntry { world, state }, &mut self.queues.all);
         for queue in all.values_mut() {
             queue.begin(state);
         }

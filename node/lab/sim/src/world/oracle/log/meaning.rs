@@ -11,7 +11,7 @@ use wiber_protocol::{
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
-use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of, steps, tasks};
+use super::super::{Ids, Inner, KnownPublish, groups::queues::queue_of, key_of, steps, tasks};
 use crate::{count::Count, world::World};
 
 impl Inner {
@@ -327,7 +327,7 @@ impl Inner {
 }
 
 /// Checks that the record's offset is higher than every offset that a client knew before the record was first sent.
-fn real_time(world: &World, known: &Known, offset: u64) {
+fn real_time(world: &World, known: &KnownPublish, offset: u64) {
     world.count(Count::RealTime);
     if offset <= known.floor {
         world.fail(format!(

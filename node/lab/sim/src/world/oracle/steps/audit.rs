@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, State};
 
-use super::{Job, Life, Steps, Wait, queues, require};
+use super::{Job, Life, StepOracle, Wait, queues, require};
 use crate::{count::Count, settings::Sweeps, world::World};
 
 /// The values of all jobs are looked up once in this many batches.
@@ -52,7 +52,7 @@ fn list(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
     all
 }
 
-impl Steps {
+impl StepOracle {
     pub(super) fn audit(&mut self, world: &World, state: &State) -> Result<(), String> {
         let (starts, listed) = (self.check_starts(world, state)?, list(state));
         let find = |job: &Job| listed.get(&(job.queue, job.offset?));

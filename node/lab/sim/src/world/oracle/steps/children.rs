@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-use super::{Job, Life, Steps, require};
+use super::{Job, Life, StepOracle, require};
 use crate::{
     count::Count,
     world::{World, oracle::Oracle},
@@ -28,7 +28,7 @@ impl Oracle {
     }
 }
 
-impl Steps {
+impl StepOracle {
     /// Checks that the first piece of a join is refused exactly if `keep_per_key` has no room for both parent and children.
     pub(super) fn check_displacement(
         &self,

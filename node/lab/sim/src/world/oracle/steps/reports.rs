@@ -5,7 +5,7 @@ use wiber_protocol::{
     job_op::{NOTES_TOPIC, serial_at},
 };
 
-use super::{Job, Life, Steps, Wait};
+use super::{Job, Life, StepOracle, Wait};
 use crate::{
     count::Count,
     world::{World, oracle::Oracle},
@@ -39,7 +39,7 @@ pub(crate) enum Report {
 
 /// What a job needs from outside in order to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum AwaitedInput {
     Nothing,
     Signal,
     /// The job is dead.
@@ -48,9 +48,9 @@ pub(crate) enum Need {
 
 /// What the known part of the log says about a job.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Sight {
+pub(crate) struct JobInLog {
     /// `None` unless the job is open or dead.
-    pub need: Option<Need>,
+    pub need: Option<AwaitedInput>,
     pub has_run: bool,
     pub values: usize,
     pub waits: usize,
@@ -58,16 +58,16 @@ pub(crate) struct Sight {
 }
 
 impl Job {
-    fn need(&self) -> Option<Need> {
+    fn need(&self) -> Option<AwaitedInput> {
         (!self.is_over()).then(|| match self.life {
-            Life::Dead => Need::Operator,
-            _ if self.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => Need::Signal,
-            _ => Need::Nothing,
+            Life::Dead => AwaitedInput::Operator,
+            _ if self.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => AwaitedInput::Signal,
+            _ => AwaitedInput::Nothing,
         })
     }
 }
 
-impl Steps {
+impl StepOracle {
     pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
         for report in std::mem::take(&mut self.reports) {
             match self.verdict(world, &report) {
@@ -151,7 +151,7 @@ impl Oracle {
     }
 
     /// Returns the queue and the id of each job that is open or dead.
-    pub(crate) fn open_flows(&self) -> Vec<(&'static str, String, Need)> {
+    pub(crate) fn open_flows(&self) -> Vec<(&'static str, String, AwaitedInput)> {
         let inner = self.0.lock();
         let jobs = inner.steps.jobs.iter();
         jobs.filter_map(|job| job.need().map(|need| (job.queue, job.id.clone(), need)))
@@ -159,14 +159,14 @@ impl Oracle {
     }
 
     /// Describes the newest job with this id.
-    pub(crate) fn sight(&self, queue: &str, id: &str) -> Sight {
+    pub(crate) fn sight(&self, queue: &str, id: &str) -> JobInLog {
         let inner = self.0.lock();
         let job = inner
             .steps
             .jobs
             .iter()
             .rfind(|job| job.queue == queue && job.id == id);
-        job.map_or_else(Sight::default, |job| Sight {
+        job.map_or_else(JobInLog::default, |job| JobInLog {
             need: job.need(),
             has_run: job.has_run,
             values: job.values.len(),

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{State, fingerprint};
 
-use super::{Job, Join, Life, Steps, Wait, require, text_of};
+use super::{Job, Join, Life, StepOracle, Wait, require, text_of};
 use crate::{count::Count, world::World};
 
 type Answer = Result<Stepped, StepRefusal>;
@@ -63,7 +63,7 @@ impl Job {
     }
 }
 
-impl Steps {
+impl StepOracle {
     pub(super) fn step(
         &mut self,
         world: &World,

@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-use super::{Life, Steps, require};
+use super::{Life, StepOracle, require};
 use crate::{count::Count, world::World};
 
 /// In which state a job was retried.
@@ -23,7 +23,7 @@ pub(super) enum Retry {
     },
 }
 
-impl Steps {
+impl StepOracle {
     /// Follows a stored result or error of the job `at`.
     pub(super) fn follow_note(&mut self, at: usize, note: &Record) {
         let job = &mut self.jobs[at];

@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, State};
 
-use super::{Job, Life, Steps, queue_of, require};
+use super::{Job, Life, StepOracle, queue_of, require};
 use crate::{count::Count, world::World};
 
 /// The settings of a queue, as the log has changed them.
@@ -55,7 +55,7 @@ impl Job {
     }
 }
 
-impl Steps {
+impl StepOracle {
     /// Follows and checks the first record of a request. `state` is the reference after the whole entry.
     pub(super) fn follow_rivals(
         &mut self,

@@ -18,7 +18,7 @@ const KEPT_ATTEMPTS: usize = 11;
 
 /// An attempt as its worker saw it.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct SeenAttempt {
     pub offset: u64,
     /// The number in the receipt.
     pub delivery: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Seen {
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum RequestKind {
     Record,
     End,
     /// The job need not be stored yet.
@@ -42,7 +42,7 @@ pub(crate) enum Asked {
 #[derive(Debug)]
 struct Request {
     id: String,
-    asked: Asked,
+    asked: RequestKind,
     /// The last committed entry, and the number of seen attempts, when the request began.
     since: u64,
     seen: usize,
@@ -52,19 +52,19 @@ struct Request {
 
 #[derive(Default)]
 pub(super) struct Reports {
-    seen: Vec<Seen>,
+    seen: Vec<SeenAttempt>,
     last_tag: u64,
     open: BTreeMap<u64, Request>,
     answered: Vec<(Request, Option<JobRecord>)>,
 }
 
 impl Oracle {
-    pub(crate) fn task_seen(&self, seen: Seen) {
+    pub(crate) fn task_seen(&self, seen: SeenAttempt) {
         self.0.lock().tasks.clients.seen.push(seen);
     }
 
     /// Notes that a request about a job begins, and returns its tag.
-    pub(crate) fn task_asked(&self, id: &str, asked: Asked) -> u64 {
+    pub(crate) fn task_asked(&self, id: &str, asked: RequestKind) -> u64 {
         let Tasks { clients, index, .. } = &mut self.0.lock().tasks;
         let request = Request {
             id: id.to_owned(),
@@ -106,9 +106,9 @@ impl Oracle {
         let (tasks, state) = (&inner.tasks, &inner.reference);
         let open = tasks.jobs.iter().find(|job| job.end().is_none());
         let is_overdue = |request: &&Request| match request.asked {
-            Asked::Record => false,
-            Asked::End => true,
-            Asked::EndAhead => tasks.named(&request.id).any(|job| job.kept_until.is_none()),
+            RequestKind::Record => false,
+            RequestKind::End => true,
+            RequestKind::EndAhead => tasks.named(&request.id).any(|job| job.kept_until.is_none()),
         };
         let wait = tasks.clients.open.values().find(is_overdue);
         open.map(|job| format!("this job does not end: {job:?}"))
@@ -137,7 +137,7 @@ impl Job {
         self.kept_until.is_some_and(|index| index <= request.until)
     }
 
-    fn is_answered(&self, seen: &Seen, index: u64) -> bool {
+    fn is_answered(&self, seen: &SeenAttempt, index: u64) -> bool {
         self.answers.get(&seen.delivery).is_some_and(|at| *at <= index)
     }
 }
@@ -153,7 +153,7 @@ impl Tasks {
     /// Checks the answers. The oracle must know all entries that any node has applied.
     pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
         for (request, record) in std::mem::take(&mut self.clients.answered) {
-            world.count(if request.asked == Asked::Record {
+            world.count(if request.asked == RequestKind::Record {
                 Count::TaskRecord
             } else {
                 Count::TaskAwaited
@@ -166,7 +166,7 @@ impl Tasks {
                 let has_gone = |job: &&Job| {
                     job.may_have_gone(&request) && job.ends_during(&request).any(|end| end.is_some())
                 };
-                let is_new = request.asked != Asked::EndAhead
+                let is_new = request.asked != RequestKind::EndAhead
                     && jobs.iter().all(|job| job.stored_index() > request.since);
                 (!is_new && !jobs.iter().any(has_gone)).then_some("the job must be known")
             };
@@ -186,7 +186,7 @@ impl Tasks {
 
     fn fault(&self, job: &Job, request: &Request, record: &JobRecord) -> Option<&'static str> {
         let end = Some(record.state).filter(|state| state.has_ended());
-        let is_own = |seen: &&Seen| job.offset == Some(seen.offset);
+        let is_own = |seen: &&SeenAttempt| job.offset == Some(seen.offset);
         let seen: Vec<_> = self.clients.seen.iter().filter(is_own).collect();
         let done = seen
             .iter()
@@ -202,7 +202,7 @@ impl Tasks {
                 "the job had another state",
             ),
             (
-                request.asked != Asked::Record && end.is_none(),
+                request.asked != RequestKind::Record && end.is_none(),
                 "a wait must not end before its job",
             ),
             (
@@ -228,7 +228,7 @@ impl Tasks {
         fault.or_else(|| {
             // A released result can outlive the rest of its record.
             let is_remnant = record.serial.is_none() && job.may_have_gone(request);
-            let has_attempts = request.asked == Asked::Record && !job.is_older && !is_remnant;
+            let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;
             (has_attempts && !attempts_agree(job, request, record, earlier.collect(), &seen))
                 .then_some("its workers saw other attempts")
         })
@@ -240,14 +240,14 @@ fn attempts_agree(
     job: &Job,
     request: &Request,
     record: &JobRecord,
-    mut earlier: Vec<&Seen>,
-    all: &[&Seen],
+    mut earlier: Vec<&SeenAttempt>,
+    all: &[&SeenAttempt],
 ) -> bool {
     use AttemptOutcome::{Deferred, Done, Failed, Rejected};
-    let is_same = |attempt: &Attempt, seen: &Seen| {
+    let is_same = |attempt: &Attempt, seen: &SeenAttempt| {
         attempt.attempt == seen.attempt && seen.worker.as_ref().is_none_or(|name| *name == attempt.worker)
     };
-    let has_answer = |attempt: &Attempt, seen: &Seen| {
+    let has_answer = |attempt: &Attempt, seen: &SeenAttempt| {
         let error = matches!(seen.outcome, Failed | Rejected).then_some(&seen.text);
         // Errors may go with the job's data.
         let may_lack = record.text.is_none() || job.may_have_gone(request);
@@ -262,7 +262,7 @@ fn attempts_agree(
     };
     earlier.sort_by_key(|seen| seen.delivery);
     let mut rest = record.attempts.iter();
-    let is_recorded = |seen: &Seen| {
+    let is_recorded = |seen: &SeenAttempt| {
         rest.any(|attempt| {
             is_same(attempt, seen) && (has_answer(attempt, seen) || !job.is_answered(seen, request.since))
         })

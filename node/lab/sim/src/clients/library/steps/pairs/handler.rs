@@ -6,7 +6,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::time::sleep;
 use wiber_client::{NewJob, Piece, QUEUE_GROUP, Step, Stepped, WorkError, WorkRefusal};
 
-use super::{CHILD, MAIN, Meeting};
+use super::{CHILD, MAIN, FeaturePairRun};
 use crate::{
     clients::library::steps::handler::{ACK_TIMEOUT_MS, Action, Exit, Run, SIGNAL},
     count::Count,
@@ -20,7 +20,7 @@ const LAST_EXTENSIONS: u32 = 5;
 const JOIN: &str = "parts";
 const PLAIN_JOIN: &str = "plain";
 
-impl Meeting {
+impl FeaturePairRun {
     /// Never returns.
     pub(super) async fn serve(&self) {
         let program = &self.program;

@@ -18,7 +18,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, State};
 
-use super::{Step, Stored, is_stored, lanes::Lanes};
+use super::{CheckedEntry, Stored, is_stored, lanes::Lanes};
 use crate::{topic_names::STUCK, world::World};
 
 type States = &'static [JobState];
@@ -102,7 +102,7 @@ impl Job {
 
 impl Jobs {
     pub(super) fn new<'a>(
-        step: Step<'_>,
+        step: CheckedEntry<'_>,
         key: Key,
         settings: GroupPolicy,
         records: impl Iterator<Item = (&'a u64, &'a Stored)>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wiber_protocol::jobs::JobState::{self, Cancelled, Dead, Lost, Retrying, Running, Waiting};
 use wiber_state::Consumer;
 
-use super::{super::Records, GONE, Job, Jobs, OPEN, States, Step, is_stored};
+use super::{super::Records, GONE, Job, Jobs, OPEN, States, CheckedEntry, is_stored};
 use crate::count::Count;
 
 impl Jobs {
@@ -13,7 +13,7 @@ impl Jobs {
     /// later entry, and before log format 4 only when the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
-        step: Step<'_>,
+        step: CheckedEntry<'_>,
         records: &Records,
         lost: &[u64],
         is_cut: bool,
@@ -41,7 +41,7 @@ impl Jobs {
     }
 
     /// Checks the group after an entry. `keeps_letters` says whether its topic has `retention: done`.
-    pub(in super::super) fn audit(&mut self, step: Step<'_>, records: &Records, keeps_letters: bool) {
+    pub(in super::super) fn audit(&mut self, step: CheckedEntry<'_>, records: &Records, keeps_letters: bool) {
         let Some(group) = step.state.consumers.get(&self.key) else {
             return step.world.fail(format!("{:?} has vanished", self.key));
         };
@@ -123,7 +123,7 @@ impl Jobs {
         }
     }
 
-    fn check_counts(&mut self, Step { world, state }: Step<'_>, group: &Consumer) {
+    fn check_counts(&mut self, CheckedEntry { world, state }: CheckedEntry<'_>, group: &Consumer) {
         let (key, counts) = (
             &self.key,
             group.counts(&self.key, &state.topics, state.clock_ms, None),

@@ -9,14 +9,14 @@ use wiber_protocol::{
 };
 use wiber_state::{Consumer, Grant, Holder};
 
-use super::{super::Records, Hold, Job, Jobs, Step};
+use super::{super::Records, Hold, Job, Jobs, CheckedEntry};
 use crate::{count::Count, world::World};
 
 impl Jobs {
     /// Checks the new deliveries to `holders`.
     pub(super) fn deliver<'a>(
         &mut self,
-        step: Step<'_>,
+        step: CheckedEntry<'_>,
         group: &'a Consumer,
         holders: impl Iterator<Item = &'a Holder>,
         records: &Records,
@@ -150,7 +150,7 @@ impl Jobs {
     /// Checks that no member idles beside a job that may start, and notes the lanes that wait with nothing running.
     pub(super) fn check_lanes(
         &mut self,
-        Step { world, state }: Step<'_>,
+        CheckedEntry { world, state }: CheckedEntry<'_>,
         group: &Consumer,
         records: &Records,
     ) {

@@ -10,14 +10,14 @@ use wiber_protocol::{
     work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
-use super::{super::Records, GONE, Jobs, Step};
+use super::{super::Records, GONE, Jobs, CheckedEntry};
 use crate::{count::Count, world::World};
 
 impl Jobs {
     /// Notes a request with the `outcome` of the reference.
     pub(in super::super) fn apply(
         &mut self,
-        step: Step<'_>,
+        step: CheckedEntry<'_>,
         action: &WorkAction,
         outcome: WorkOutcome,
         records: &Records,
@@ -42,7 +42,7 @@ impl Jobs {
     }
 
     /// Notes a request whose outcome is no number of jobs.
-    fn note(&mut self, step: Step<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
+    fn note(&mut self, step: CheckedEntry<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
         match (action, outcome) {
             (WorkAction::Define { changes, .. }, _) => {
                 self.configure(step.world, changes);
@@ -109,7 +109,7 @@ impl Jobs {
         self.settings = new;
     }
 
-    fn answer(&mut self, step: Step<'_>, Receipt { offset, delivery, .. }: Receipt, verdict: &Verdict) {
+    fn answer(&mut self, step: CheckedEntry<'_>, Receipt { offset, delivery, .. }: Receipt, verdict: &Verdict) {
         let Some(job) = self
             .all
             .get_mut(&offset)
