@@ -1,4 +1,4 @@
-//! A deterministic simulator of whole clusters, described in `docs/simulation.md`.
+//! A deterministic simulator of whole clusters, described in `docs/internals/simulation.md`.
 //!
 //! The nodes' own code runs in one thread, with simulated time, disks, network and random numbers. One number, the
 //! seed, decides everything: the same seed gives the same trace, byte for byte.
