@@ -15,6 +15,7 @@ mod moving;
 mod nats;
 pub mod page;
 mod parked;
+mod phrases;
 mod queue;
 mod readers;
 pub(crate) mod scale;
@@ -43,11 +44,12 @@ use crate::{
 
 pub(crate) use self::tabs::is_bad;
 pub use self::{
-    headline::{messages, trouble},
+    headline::trouble,
     life::past,
     nats::stream_note,
     page::GroupPage,
     parked::redrive_button,
+    phrases::messages,
     readers::readers,
     states::{squares, states},
 };

@@ -9,6 +9,7 @@ pub mod lines;
 mod screen;
 mod settings;
 pub mod sgr;
+mod state;
 #[cfg(feature = "hydrate")]
 mod stream;
 

@@ -3,6 +3,7 @@
 //! The URL says what is shown (`place`). `list` keeps a bounded window of previews, `detail` loads one whole message.
 
 mod browser;
+mod files;
 
 mod delayed;
 mod detail;

@@ -4,6 +4,7 @@
 mod channels;
 mod connection;
 mod order;
+mod pages;
 mod refusals;
 mod register;
 mod responder;
@@ -12,9 +13,10 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Session, read::render::Renderer};
 use wiber_net::{
@@ -77,10 +79,31 @@ pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, s
                 biased;
                 () = rare(stop.cancelled()) => {}
                 () = rare(slot.vanished()) => {}
-                () = connection::over_tcp(stream, &gate, clients) => {}
+                () = over_tcp(stream, &gate, clients) => {}
             }
             wiber_broker::observe::counters::uncount(&counters.connections_open);
             drop(slot);
         });
     }
+}
+
+async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
+    let address = stream.peer_addr().ok();
+    if gate.is_open() {
+        strangers::await_first_byte(&stream, &clients.node).await;
+    }
+    let serve = async move |read, write, session: Session| {
+        if let Some(halves) = Box::pin(connection::serve(
+            session.clone(),
+            address,
+            read,
+            write,
+            clients.clone(),
+        ))
+        .await
+        {
+            Box::pin(channels::serve(session, address, halves, clients)).await;
+        }
+    };
+    Box::pin(gate.admit_lines(stream, Duration::MAX, serve)).await;
 }

@@ -16,8 +16,8 @@ mod serve;
 
 pub(crate) use self::{
     functions::Function,
-    operation::{Describe, Operation},
-    routes::{Route, Routes, Section},
+    operation::{Describe, Operation, Route},
+    routes::{Routes, Section},
     security::Security,
     serve::with_description,
 };

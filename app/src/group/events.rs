@@ -1,37 +1,19 @@
 //! The list "Where messages went": the history of a group, in sentences.
 
 use leptos::prelude::*;
-use wiber_api::words::{grouped, list};
+use wiber_api::words::list;
 use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange};
 
-use super::{Group, headline::messages, members::unknown_reason};
+use super::{
+    Group,
+    members::unknown_reason,
+    phrases::{messages, offsets},
+};
 use crate::{
     live::use_live,
     reactive::{each_name, memo},
     ui::parts::{paragraph, section, span, text_if, when},
 };
-
-/// A sentence names this many ranges of offsets, and counts the rest.
-const MAX_NAMED_RANGES: usize = 4;
-
-/// Names `count` offsets, which begin with `ranges`: `offsets 1–4, 7 and 12 more`.
-pub(super) fn offsets(ranges: &[OffsetRange], count: u64) -> String {
-    let (mut parts, mut rest) = (Vec::new(), count);
-    for joined in ranges
-        .chunk_by(|a, b| a.last + 1 == b.first)
-        .take(MAX_NAMED_RANGES)
-    {
-        let (first, last) = (joined[0].first, joined[joined.len() - 1].last);
-        rest = rest.saturating_sub(last + 1 - first);
-        parts.push(grouped(first) + &text_if(last > first, format!("–{}", grouped(last))));
-    }
-    parts.extend((rest > 0).then(|| format!("{} more", grouped(rest))));
-    format!(
-        "{} {}",
-        if count == 1 { "offset" } else { "offsets" },
-        list(&parts)
-    )
-}
 
 fn sentence(event: &GroupEvent) -> String {
     let address = event.address.as_ref().map(|address| format!(" ({address})"));

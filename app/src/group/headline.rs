@@ -30,10 +30,6 @@ pub(super) struct Causes {
     pub may_operate: bool,
 }
 
-pub fn messages(count: u64) -> String {
-    counted(count, "message", "messages")
-}
-
 /// Returns a clause about the group that is worst off, if any group needs attention.
 pub fn trouble(groups: Groups) -> Option<String> {
     groups.read(|topic| {

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use wiber_api::words::{counted, grouped};
 use wiber_protocol::group_report::{GroupReport, PendingRecords, TopicGroups};
 
-use super::{Group, events::offsets, scale::share};
+use super::{Group, phrases::offsets, scale::share};
 use crate::{
     live::use_live,
     markup::{Markup, markup},

@@ -9,8 +9,8 @@ use wiber_protocol::{
 
 use super::{
     Group, Groups,
-    headline::messages,
     members::{columns, count, named},
+    phrases::messages,
     settings::settings_section,
     track::{listed_count, pending_count},
 };

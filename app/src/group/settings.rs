@@ -10,7 +10,7 @@ use wiber_protocol::{
     work::{GroupConfig, OnExhausted, Order},
 };
 
-use super::{Group, headline::messages};
+use super::{Group, phrases::messages};
 use crate::{
     api::ApiError,
     reactive::memo,

@@ -1,7 +1,7 @@
 use wiber_protocol::group_report::{DeadLetter, NatsConsumer, OffsetRange, PendingRecords};
 
 use super::{
-    GroupReport, TopicGroups, events, moving,
+    GroupReport, TopicGroups, moving, phrases,
     scale::Scale,
     states::{State, summary},
     track,
@@ -125,5 +125,5 @@ fn a_move_tells_what_is_skipped_and_what_is_repeated() {
 #[test]
 fn adjacent_offsets_are_joined_and_the_rest_is_counted() {
     let ranges = [1, 2, 4, 6, 8, 10].map(OffsetRange::single);
-    assert_eq!(events::offsets(&ranges, 9), "offsets 1–2, 4, 6, 8 and 4 more");
+    assert_eq!(phrases::offsets(&ranges, 9), "offsets 1–2, 4, 6, 8 and 4 more");
 }

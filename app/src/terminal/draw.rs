@@ -7,7 +7,7 @@ use web_sys::Element;
 
 use super::{
     lines::{Frame, Lines},
-    screen::Screen,
+    state::Screen,
 };
 use crate::markup::{Markup, append_to, markup};
 

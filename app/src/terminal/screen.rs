@@ -1,6 +1,6 @@
-//! One terminal: its state, its header and the element that holds its lines.
+//! One terminal: its header and the element that holds its lines.
 
-use leptos::{html, prelude::*};
+use leptos::prelude::*;
 use wiber_api::{
     view::ProcessState,
     words::{counted, grouped},
@@ -9,73 +9,17 @@ use wiber_api::{
 use super::{
     Settings,
     lines::{Counts, Lines},
+    state::Screen,
 };
 use crate::{
     cluster::{badge::named_badge, facts::ClusterSignals},
-    live::{Live, use_live},
+    live::use_live,
     reactive::{derived, memo},
     reconnect::Link,
 };
 
 #[cfg(feature = "hydrate")]
 use super::draw::{copy, scrolled};
-
-/// The state that the parts of one terminal share.
-#[derive(Clone, Copy)]
-pub(super) struct Screen {
-    pub id: StoredValue<String>,
-    pub live: Live,
-    pub settings: Settings,
-    pub lines: RwSignal<Lines>,
-    pub link: RwSignal<Link>,
-    /// The gateway's reason why there are no new lines.
-    pub notice: RwSignal<String>,
-    /// Whether the user has paused this terminal. New lines then wait in `lines`.
-    pub paused: RwSignal<bool>,
-    /// Whether the user has changed the lines, so that they are drawn even during a pause.
-    pub must_draw: StoredValue<bool>,
-    pub copied: RwSignal<bool>,
-    /// The element that contains the lines. Only the module `draw` changes its content.
-    pub blocks: NodeRef<html::Div>,
-    /// The element that scrolls.
-    pub view: NodeRef<html::Div>,
-    /// The last scroll position, in pixels.
-    #[cfg(feature = "hydrate")]
-    pub scroll_top: StoredValue<i32>,
-}
-
-impl Screen {
-    pub(super) fn follows(self) -> bool {
-        !self.paused.get() && !self.live.paused()
-    }
-
-    /// Changes the lines at the user's request.
-    pub(super) fn edit(self, change: impl FnOnce(&mut Lines)) {
-        self.must_draw.set_value(true);
-        self.lines.update(change);
-    }
-
-    fn toggle_pause(self) {
-        self.paused.set(self.follows());
-        if self.live.paused_untracked() {
-            self.live.set_paused(false);
-        }
-    }
-
-    fn is_full(self) -> bool {
-        self.settings.full.get() == self.id.get_value()
-    }
-
-    fn toggle_full(self) {
-        let id = self.id.get_value();
-        self.settings.set("full", if self.is_full() { "" } else { &id });
-    }
-
-    fn button(self, class: &'static str, text: Signal<String>, action: fn(Self)) -> AnyView {
-        let is_hidden = memo(move || text.read().is_empty());
-        view! { <button type="button" class=class hidden=is_hidden on:click=move |_| action(self)>{text}</button> }.into_any()
-    }
-}
 
 pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> AnyView {
     let screen = Screen {

@@ -7,7 +7,7 @@ use leptos::prelude::*;
 use serde::Deserialize;
 use wiber_api::words::encoded;
 
-use super::screen::Screen;
+use super::state::Screen;
 use crate::{
     reactive::spawn_until_cleanup,
     reconnect::{Backoff, Link, socket_url},

@@ -6,7 +6,7 @@ use wiber_protocol::event::RpcKind;
 
 use super::{
     super::{
-        figure::StubEnd,
+        figure::HalfArrowEnd,
         filter::Filter,
         sample::*,
         scale::Axis,
@@ -118,10 +118,10 @@ fn a_send_without_a_receive_is_first_in_flight_and_then_lost() {
     sample.lost("n1", "n3", RpcKind::Vote);
     sample.mark("n2", EventKind::Append);
     let end = |sample: &Sample| drawn(&sample.events(), &Address::default()).stubs[0].end;
-    assert_eq!(end(&sample), StubEnd::InFlight);
+    assert_eq!(end(&sample), HalfArrowEnd::InFlight);
     sample.wait_us(IN_FLIGHT_US);
     sample.mark("n2", EventKind::Append);
-    assert_eq!(end(&sample), StubEnd::Lost);
+    assert_eq!(end(&sample), HalfArrowEnd::Lost);
     assert!(drawn(&sample.events(), &Address::default()).arrows.is_empty());
 }
 
@@ -133,7 +133,7 @@ fn a_send_older_than_all_events_of_its_receiver_is_not_lost() {
     sample.mark("n3", EventKind::Append);
     assert_eq!(
         drawn(&sample.events(), &Address::default()).stubs[0].end,
-        StubEnd::InFlight
+        HalfArrowEnd::InFlight
     );
 }
 
@@ -356,7 +356,7 @@ proptest! {
     }
 }
 
-impl writing::Label {
+impl figure::Label {
     /// Returns the rectangle that the label covers.
     fn rect(&self) -> Rect {
         Rect {

@@ -5,11 +5,10 @@ use wiber_protocol::event::TraceEvent;
 
 use super::{
     labels::Line,
-    lanes::{LaneState, LaneSection},
+    lanes::{LaneSection, LaneState},
     marks::Mark,
     numbering::Numbering,
     trace::{EventId, Relation},
-    writing::Label,
 };
 
 /// A message between two nodes, drawn as an arrow.
@@ -164,8 +163,35 @@ impl Figure {
     }
 }
 
-/// Rounds to a whole number of pixels.
-#[expect(clippy::cast_possible_truncation, reason = "pixels of one figure")]
-pub(super) fn rounded(px: f64) -> i64 {
-    px.round() as i64
+/// The style of a label, which sets its colour and weight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum LabelStyle {
+    Arrow,
+    Election,
+    Leader,
+    Note,
+    Alarm,
+}
+
+impl LabelStyle {
+    pub fn class(self) -> &'static str {
+        match self {
+            Self::Arrow => "rpc",
+            Self::Election => "asks",
+            Self::Leader => "leads",
+            Self::Note => "note",
+            Self::Alarm => "alarm",
+        }
+    }
+}
+
+/// A text in the diagram. It consists of a word, a number or both.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Label {
+    pub x: f64,
+    pub y: f64,
+    pub word: String,
+    pub number: String,
+    pub style: LabelStyle,
+    pub faint: bool,
 }

@@ -3,8 +3,9 @@
 use std::cmp::Ordering;
 
 use super::{
-    figure::{DrawnArrow, Figure, EventPosition, rounded},
+    figure::{DrawnArrow, EventPosition, Figure},
     labels::Line,
+    marks::rounded,
     trace::EventId,
 };
 

@@ -5,7 +5,7 @@ use std::fmt;
 
 use wiber_protocol::{event::EventKind, status::Role};
 
-use super::{figure::rounded, labels::Line};
+use super::labels::Line;
 
 /// A point in a path, written with one decimal. Formatting integers is several times faster than formatting floats.
 pub(super) struct Point(pub f64, pub f64);
@@ -122,6 +122,12 @@ pub fn arrow_path(Line { from, to }: Line) -> String {
     );
     // The arrowhead is a separate subpath, so that only the arrowhead is filled.
     format!("M{start}L{tip}M{tip}l{side}l{base}z")
+}
+
+/// Rounds to a whole number of pixels.
+#[expect(clippy::cast_possible_truncation, reason = "pixels of one figure")]
+pub(super) fn rounded(px: f64) -> i64 {
+    px.round() as i64
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub fn news(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId,
 
 #[cfg(test)]
 mod tests {
-    use super::{super::figure::rounded, *};
+    use super::{super::marks::rounded, *};
 
     #[test]
     fn a_burst_is_drawn_at_once_and_steady_load_twice_a_second() {

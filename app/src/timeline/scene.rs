@@ -6,9 +6,9 @@ use std::borrow::Cow;
 use wiber_api::words::real;
 
 use super::{
-    figure::{Band, Cone, DrawnArrow, Figure, HalfArrowEnd, rounded},
+    figure::{Band, Cone, DrawnArrow, Figure, HalfArrowEnd},
     lanes::LaneState,
-    marks::{Mark, circle},
+    marks::{Mark, circle, rounded},
     trace::{EventId, Relation},
 };
 

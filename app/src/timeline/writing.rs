@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    figure::{DrawnArrow, EventPosition, Tick},
+    figure::{DrawnArrow, EventPosition, Label, LabelStyle, Tick},
     labels::{Candidate, LabelLayout, Rect},
     numbering::Numbering,
     scale::{Axis, XPositions},
@@ -28,39 +28,6 @@ pub(super) const BASELINE: f64 = 11.0;
 const TICK_SPACE_PX: f64 = 48.0;
 /// Maximum length of a note beside a lane, in characters. The rest of a longer note is replaced by an ellipsis.
 const NOTE_CHARS: usize = 72;
-
-/// The style of a label, which sets its colour and weight.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum LabelStyle {
-    Arrow,
-    Election,
-    Leader,
-    Note,
-    Alarm,
-}
-
-impl LabelStyle {
-    pub fn class(self) -> &'static str {
-        match self {
-            Self::Arrow => "rpc",
-            Self::Election => "asks",
-            Self::Leader => "leads",
-            Self::Note => "note",
-            Self::Alarm => "alarm",
-        }
-    }
-}
-
-/// A text in the diagram. It consists of a word, a number or both.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Label {
-    pub x: f64,
-    pub y: f64,
-    pub word: String,
-    pub number: String,
-    pub style: LabelStyle,
-    pub faint: bool,
-}
 
 #[expect(clippy::cast_precision_loss, reason = "a few characters")]
 pub(super) fn width(word: &str, number: &str) -> f64 {
@@ -153,7 +120,12 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &
 }
 
 /// Names each base of the Lamport times at the height `top`, near the first event that counts from that base.
-pub fn bases(layout: &mut LabelLayout, spots: &[EventPosition], numbering: &Numbering, top: f64) -> Vec<Label> {
+pub fn bases(
+    layout: &mut LabelLayout,
+    spots: &[EventPosition],
+    numbering: &Numbering,
+    top: f64,
+) -> Vec<Label> {
     let shown = numbering.0.iter().enumerate().filter(|_| numbering.is_relative());
     shown
         .filter_map(|(place, base)| {

@@ -9,7 +9,7 @@ mod platform {
     use wasm_bindgen_futures::JsFuture;
     use web_sys::{ClipboardEvent, HtmlInputElement};
 
-    use crate::topic::publish::draft::{File, MAX_FILES, check_size};
+    use crate::topic::files::{File, MAX_FILES, check_size};
 
     /// Returns 16 random hexadecimal digits. With `-` and a number, they form an id that the cluster never stores twice.
     pub(crate) fn new_producer() -> String {
@@ -65,7 +65,7 @@ mod platform {
 
     use leptos::ev::Event;
 
-    use crate::topic::publish::draft::File;
+    use crate::topic::files::File;
 
     pub(crate) fn new_producer() -> String {
         String::new()

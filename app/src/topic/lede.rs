@@ -12,8 +12,7 @@ use wiber_protocol::{line::TopicDetails, status::Outlook};
 
 use super::{
     controls::{button, is_empty, text},
-    manage::Change,
-    state::Topic,
+    state::{Change, Topic},
 };
 use crate::{
     group,

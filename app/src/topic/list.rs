@@ -6,7 +6,6 @@ mod line;
 mod request;
 mod scroll;
 mod tools;
-mod triggers;
 mod window;
 
 use leptos::{

@@ -15,7 +15,7 @@ use wiber_protocol::{
 
 use super::{
     controls::{button, fact, is_empty, note, text},
-    state::Topic,
+    state::{Change, Topic},
 };
 use crate::{
     reactive::{derived, memo},
@@ -25,13 +25,6 @@ use crate::{
 };
 
 pub(super) use self::confirm::dialog;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
-    Settings,
-    Purge,
-    Delete,
-}
 
 pub(super) fn overview(topic: Topic) -> AnyView {
     let settings = memo(move || topic.details.get()?.policy);

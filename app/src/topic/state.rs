@@ -8,7 +8,7 @@ use leptos_router::{
 use wiber_api::words::encoded;
 use wiber_protocol::line::TopicDetails;
 
-use super::{calendar::Zone, manage::Change, place::Place};
+use super::{calendar::Zone, place::Place};
 use crate::{
     group::{Groups, use_groups},
     live::{Live, use_live},
@@ -145,4 +145,11 @@ impl Topic {
     pub(super) fn api(self, rest: &str) -> String {
         format!("/api/topics/{}{rest}", encoded(&self.name.get_value()))
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Settings,
+    Purge,
+    Delete,
 }

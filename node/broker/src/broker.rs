@@ -46,7 +46,7 @@ use crate::{
     refusal::Unavailable,
     replica::{Replica, ReplicaCell},
     report::status::{StatusBoard, StatusSource},
-    rpc::{link::LocalNode, links::Links, names::Names},
+    rpc::{links::Links, local_node::LocalNode, names::Names},
     write::Stamper,
 };
 

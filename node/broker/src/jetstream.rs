@@ -8,10 +8,8 @@ pub mod config;
 pub mod error;
 pub mod headers;
 pub(crate) mod routes;
-pub(crate) mod schedule;
 pub(crate) mod target;
 pub mod times;
-pub(crate) mod transform;
 
 /// The level of the `JetStream` API that `nats-server` 2.14 has.
 pub const API_LEVEL: u64 = 4;

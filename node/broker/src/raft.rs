@@ -2,7 +2,6 @@
 //! engine's types.
 
 mod adopting;
-mod append_stream;
 mod append_window;
 mod candidacy;
 mod commit_notices;
@@ -13,7 +12,6 @@ mod handle;
 mod log_store;
 mod log_trace;
 mod network;
-mod overlap;
 mod proposing;
 mod requests;
 mod runtime;

@@ -6,6 +6,7 @@ pub(crate) mod frames;
 pub(crate) mod inbound;
 pub(crate) mod link;
 pub(crate) mod links;
+pub(crate) mod local_node;
 pub(crate) mod names;
 pub(crate) mod peer_formats;
 pub(crate) mod shared_identity;

@@ -12,6 +12,7 @@ mod read;
 mod roster;
 mod s3;
 mod scrub;
+mod scrubber;
 mod store;
 mod troubles;
 mod watch;

@@ -7,6 +7,7 @@
 //! stored although no answer arrived are reported as unknown.
 
 pub(crate) mod batch;
+mod edge;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod lines;

@@ -12,7 +12,9 @@ mod lease;
 mod member;
 pub(crate) mod pulse;
 pub(crate) mod result;
+pub(crate) mod result_error;
 pub(crate) mod work;
+pub(crate) mod worker;
 
 use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};
 

@@ -9,7 +9,6 @@
 
 mod order;
 mod position;
-mod restart;
 mod task;
 
 use std::{sync::Arc, time::Duration};

@@ -11,6 +11,7 @@
 //! Keys that later versions add are optional, so that existing files stay valid.
 
 mod encoding;
+mod fault;
 mod limits;
 mod read;
 mod rules;
@@ -19,8 +20,8 @@ mod summary;
 
 use serde::Deserialize;
 
+use self::fault::Fault;
 pub use self::limits::LimitsEntry;
-use self::read::Fault;
 pub use self::rules::is_node_id;
 pub use self::security::{TlsDir, TlsEntry, UserEntry};
 pub use self::summary::{FileSummary, in_words};

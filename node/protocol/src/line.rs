@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 mod command;
 pub mod conversation;
+mod error;
 mod group_details;
+mod headers;
 mod http;
 mod input_limits;
 mod listing;
@@ -29,7 +31,7 @@ mod work_reply;
 
 pub use command::people;
 pub use command::{
-    Command, CommandError, KeySubscribeCommand, Keys, LineError, Membership, PublishCommand, PublishError,
+    Command, CommandError, KeySubscribeCommand, Keys, Membership, PublishCommand, PublishError,
     PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,
     SubscribeStart, TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key,
     check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
@@ -56,6 +58,8 @@ pub use reply::{Ended, Reply};
 pub use splitter::{Line, LineSplitter};
 pub use topic_details::TopicDetails;
 pub use work_reply::{WorkRefusal, WorkReply};
+
+pub use self::error::LineError;
 
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.

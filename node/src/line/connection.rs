@@ -7,13 +7,12 @@ mod batch;
 mod commands;
 mod jobs;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::BufMut;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     io::AsyncReadExt,
-    net::TcpStream,
     sync::mpsc,
     time::{Instant, timeout_at},
 };
@@ -32,7 +31,7 @@ use super::{
     strangers,
 };
 use crate::{
-    security::{Gate, NO_TLS_ALERT, TLS_START},
+    security::{NO_TLS_ALERT, TLS_START},
     socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
 };
 
@@ -40,19 +39,6 @@ use crate::{
 /// command. When the queue is full, the node stops reading from the connection.
 const PENDING_STEPS: usize = 256;
 const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
-
-pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
-    let address = stream.peer_addr().ok();
-    if gate.is_open() {
-        strangers::await_first_byte(&stream, &clients.node).await;
-    }
-    let serve = async move |read, write, session: Session| {
-        if let Some(halves) = Box::pin(serve(session.clone(), address, read, write, clients.clone())).await {
-            Box::pin(super::channels::serve(session, address, halves, clients)).await;
-        }
-    };
-    Box::pin(gate.admit_lines(stream, Duration::MAX, serve)).await;
-}
 
 /// Serves one client that has logged in.
 ///
@@ -144,7 +130,10 @@ impl Reader<'_> {
         loop {
             if is_first && lines.buffer().starts_with(&TLS_START) {
                 // This node has no `tls:`. Without an answer, the client would wait for its timeout.
-                return self.step(PendingReply::Line(NO_TLS_ALERT.to_vec())).await.is_some();
+                return self
+                    .step(PendingReply::Line(NO_TLS_ALERT.to_vec()))
+                    .await
+                    .is_some();
             }
             if is_first && strangers::is_nats_client(lines.buffer()) {
                 return self

@@ -16,8 +16,7 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    BegunPull, JobWaits, Key, Membership, OnSend, RevokeError, Session, Submitted,
-    budget::output::{Account, MemoryCharge},
+    BegunPull, JobWaits, Key, Membership, RevokeError, Session, Submitted, budget::output::Account,
     platform::pauses::share_thread,
 };
 use wiber_protocol::{
@@ -31,7 +30,12 @@ use wiber_protocol::{
     revocation::ConnectionName,
 };
 
-use super::{Clients, order::Progress, refusals, subscription::Form};
+use super::{
+    Clients,
+    order::Progress,
+    pages::{Form, Pages, Queued},
+    refusals,
+};
 use crate::{
     rare::rare,
     socket::{Input, Output},
@@ -178,37 +182,6 @@ impl Drop for Subscribed {
     }
 }
 
-/// A page of output that a subscription sends to its connection.
-pub(super) struct Delivery {
-    pub key: (String, Form),
-    pub number: u64,
-    /// The lines to write, or `None` after a read error. Then the connection is closed, so that the client notices.
-    pub page: Option<Arc<Vec<u8>>>,
-    /// Whether the subscription ends with this page.
-    pub last: bool,
-    pub on_send: Option<OnSend>,
-}
-
-/// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
-#[derive(Clone)]
-pub(super) struct Pages {
-    queue: mpsc::Sender<Queued>,
-    pub account: Arc<Account>,
-}
-
-/// A page that counts towards the output budget while it waits.
-type Queued = (Delivery, MemoryCharge);
-
-impl Pages {
-    /// Returns `None` if the connection is closed.
-    pub(super) async fn send(&self, delivery: Delivery) -> Option<()> {
-        let charge = self
-            .account
-            .charge(delivery.page.as_deref().map_or(0, Vec::capacity));
-        self.queue.send((delivery, charge)).await.ok()
-    }
-}
-
 impl Responder<'_> {
     async fn answer_all(
         &mut self,
@@ -248,7 +221,9 @@ impl Responder<'_> {
                     let line = self.wait(answer).await?;
                     self.out.extend_from_slice(&line);
                 }
-                Some(PendingReply::Stop(asked)) => Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?,
+                Some(PendingReply::Stop(asked)) => {
+                    Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?
+                }
                 Some(PendingReply::Revoke(names)) => Box::pin(self.revoke(names)).await?,
                 Some(PendingReply::Quit) => {
                     Reply::Bye.write(&mut self.out);

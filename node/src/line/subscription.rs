@@ -28,20 +28,11 @@ use wiber_protocol::{
 use self::lag::Lag;
 use super::{
     Clients,
+    pages::{Delivery, Form, Pages},
     refusals::line,
-    responder::{Delivery, Pages},
 };
 
 pub use self::lag::LAG_RECORDS;
-
-/// The output format of records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Form {
-    /// `MSG` lines of nine fields, for `SUB`.
-    Msg,
-    /// `RECORD` lines with a JSON document, for `SUBSCRIBE`.
-    Record,
-}
 
 /// A subscription of a connection.
 pub(super) struct Subscription {

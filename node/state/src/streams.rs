@@ -1,6 +1,7 @@
 //! The replicated state of NATS streams: their definitions, their clock, and the leader tasks. A stream's messages are
 //! not here, because they are the records of its topic.
 
+mod advisory;
 mod changes;
 mod cluster_time;
 mod copies;
@@ -18,9 +19,10 @@ use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
 pub(crate) use self::changes::{Changed, require};
 pub use self::{
+    advisory::Advisory,
     copies::StreamCopy,
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
-    news::{Advisory, StreamEvent},
+    news::StreamEvent,
 };
 use crate::{Consumers, Invariant, Kind, Topics, invariant::Checked};
 

@@ -3,13 +3,14 @@
 use axum::{
     Extension, Json,
     extract::State,
-    http::HeaderMap,
+    http::{HeaderMap, Method},
     response::{Html, Response},
 };
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
+use wiber_api::role::UserRole;
 
-use super::{Route, Section, schemas};
+use super::{Section, schemas};
 use crate::request::{ApiError, ErrorKind, FromParams, PathOf, QueryOf};
 
 /// The errors that any request can get, from the access check and from the limit of connections.
@@ -212,3 +213,24 @@ impl<T> Describe for Extension<T> {}
 impl Describe for HeaderMap {}
 impl Describe for axum::http::request::Parts {}
 impl Describe for Response {}
+
+/// A method on a path, and the facts about it that the handler's types do not tell.
+#[derive(Clone)]
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    /// The lowest role that may use the route.
+    pub(crate) role: UserRole,
+    /// For a derived server function, the method and the path of the route that answers it.
+    pub(crate) rest: Option<(Method, String)>,
+    /// The name of the server function that is derived from this route.
+    pub(super) function: Option<String>,
+    /// The name of the function in generated clients.
+    pub(super) id: String,
+    pub(super) section: Section,
+    pub(super) summary: &'static str,
+    pub(super) details: &'static str,
+    pub(super) errors: &'static [u16],
+    /// The functions that describe the parameters, the body and the answer.
+    pub(super) parts: Vec<fn(&mut Operation<'_>)>,
+}

@@ -3,13 +3,12 @@
 use axum::{
     Router,
     handler::Handler,
-    http::Method,
     routing::{MethodFilter, on},
 };
 use schemars::JsonSchema;
 use wiber_api::role::UserRole;
 
-use super::{Describe, Operation};
+use super::{Describe, Operation, operation::Route};
 
 /// A section of the reference. OpenAPI calls it a tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,27 +85,6 @@ impl Section {
             Self::Dashboard => "The dashboard's own pages and requests.",
         }
     }
-}
-
-/// A method on a path, and the facts about it that the handler's types do not tell.
-#[derive(Clone)]
-pub(crate) struct Route {
-    pub(crate) method: Method,
-    pub(crate) path: String,
-    /// The lowest role that may use the route.
-    pub(crate) role: UserRole,
-    /// For a derived server function, the method and the path of the route that answers it.
-    pub(crate) rest: Option<(Method, String)>,
-    /// The name of the server function that is derived from this route.
-    pub(super) function: Option<String>,
-    /// The name of the function in generated clients.
-    pub(super) id: String,
-    pub(super) section: Section,
-    pub(super) summary: &'static str,
-    pub(super) details: &'static str,
-    pub(super) errors: &'static [u16],
-    /// The functions that describe the parameters, the body and the answer.
-    pub(super) parts: Vec<fn(&mut Operation<'_>)>,
 }
 
 /// Routes with their descriptions. `S` is the state that the handlers need.

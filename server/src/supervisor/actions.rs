@@ -15,13 +15,12 @@ use wiber_protocol::config::NodeSpec;
 
 use super::{
     LaunchError, Supervisor, identify,
+    launch::START_TIMEOUT,
     process::Process,
     slot::{Slot, StopRequest},
 };
 use crate::cluster::GatewayAction;
 
-/// Timeout for a started node to answer on its admin port.
-pub(super) const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a node to end after SIGTERM. After the timeout, the node is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a node to end after SIGKILL. It is exceeded only if the process hangs in the kernel.

@@ -15,13 +15,15 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use tokio::process::{Child, Command};
 use wiber_protocol::config::NodeSpec;
 use wiber_telemetry::log::LogFormat;
 
-use super::actions::START_TIMEOUT;
+/// Timeout for a started node to answer on its admin port.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many bytes at the end of `start.err` are read to find its last line.
 const MAX_ERROR_BYTES: u64 = 4096;

@@ -7,13 +7,14 @@ use wiber_api::words::real;
 
 use super::{
     super::{
-        figure::{Figure, rounded},
+        figure::Figure,
         scene::{Item, NUMBER_CLASS, NUMBER_GAP_PX, Shape, scene},
         state::State,
     },
     callback, on,
     pen::Pen,
 };
+use crate::timeline::marks::rounded;
 
 /// The pens by their `class` attribute. A scene has a few dozen different ones.
 type Pens = Vec<(String, Pen)>;

@@ -8,13 +8,13 @@ use web_sys::{Element, KeyboardEvent, MouseEvent, PointerEvent, WheelEvent};
 use super::{
     super::{
         address::Address,
-        figure::rounded,
         hit::{self, Target},
         state::State,
         trace::EventId,
     },
     on,
 };
+use crate::timeline::marks::rounded;
 
 /// A press becomes a drag after this many pixels.
 const DRAG_PX: i32 = 6;

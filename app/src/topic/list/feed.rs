@@ -3,6 +3,8 @@
 //! The live tail is no subscription: a node would then send every message of a busy topic. Instead, the page asks for
 //! the newest previews when the cluster's log has grown, and rests between two such requests.
 
+mod triggers;
+
 use std::time::Duration;
 
 use leptos::{prelude::*, task::spawn_local};
@@ -12,7 +14,6 @@ use wiber_protocol::line::Consistency;
 use super::{
     request::{Request, opens_at_top},
     scroll::Scroller,
-    triggers,
     window::Window,
 };
 use crate::{

@@ -8,20 +8,19 @@ use wiber_protocol::{
     settings::{Field, Kind, TopicPolicy, Value, Values},
 };
 
-use super::{
-    Change,
-    plan::{self, Plan},
-};
+use super::plan::{self, Plan};
 use crate::{
     reactive::memo,
     rest::{self, Body},
     topic::{
         browser::new_producer,
         controls::{button, checkbox, field, note, text},
-        state::Topic,
+        state::{Change, Topic},
     },
-    ui::parts::text_if,
-    ui::values::{label, parse_count, parse_setting, shown},
+    ui::{
+        parts::text_if,
+        values::{label, parse_count, parse_setting, shown},
+    },
 };
 
 /// The fields of a form, and the plan that they describe or the reason why they are invalid.

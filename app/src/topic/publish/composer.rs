@@ -8,12 +8,12 @@ use wiber_api::{
 use wiber_protocol::line::RecordDetails;
 
 use super::{
-    draft::{Draft, File, Headers, Outgoing, parse_headers, with_line_feeds, with_pasted_line_ends},
+    draft::{Draft, Headers, Outgoing, parse_headers, with_line_feeds, with_pasted_line_ends},
     outbox::Outbox,
 };
 use crate::{
     rest::{Body, send_with_headers},
-    topic::{browser::new_producer, state::Topic},
+    topic::{browser::new_producer, files::File, state::Topic},
     ui::values::exact_span,
 };
 

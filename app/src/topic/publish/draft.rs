@@ -8,21 +8,18 @@ use wiber_protocol::{
     record::MAX_BODY_BYTES,
 };
 
-use crate::{topic::place::query, ui::values::parse_span};
+use crate::{
+    topic::{
+        files::{File, check_size},
+        place::query,
+    },
+    ui::values::parse_span,
+};
 
 /// More lines than this are refused, if each is to be a message.
 const MAX_LINES: usize = 1_000;
-/// More files than this are refused.
-#[cfg(feature = "hydrate")]
-pub(crate) const MAX_FILES: usize = 32;
 
 pub(super) type Headers = Vec<(String, String)>;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct File {
-    pub(crate) name: String,
-    pub(crate) bytes: Vec<u8>,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Draft {
@@ -107,18 +104,6 @@ impl Draft {
         };
         (1..).zip(bodies).map(request).collect()
     }
-}
-
-pub(crate) fn check_size(what: &str, bytes: u64) -> Result<(), String> {
-    let max = MAX_BODY_BYTES as u64;
-    if bytes > max {
-        return Err(format!(
-            "{what} has {} bytes. The limit is {}.",
-            grouped(bytes),
-            grouped(max)
-        ));
-    }
-    Ok(())
 }
 
 /// Parses lines of `name: value`.

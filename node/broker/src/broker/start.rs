@@ -40,7 +40,7 @@ use crate::{
     replica::ReplicaCell,
     report::status::StatusBoard,
     rpc::{
-        addresses::Addresses, inbound::Inbound, link::LocalNode, links::Links, names::Names,
+        addresses::Addresses, inbound::Inbound, links::Links, local_node::LocalNode, names::Names,
         peer_formats::PeerFormats, shared_identity::SharedIdentity,
     },
     timings::Timings,

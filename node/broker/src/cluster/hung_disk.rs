@@ -22,15 +22,12 @@ use tokio::time::timeout;
 use wiber_protocol::ids::RaftId;
 use wiber_state::mutant::{self, Mutant};
 
-use self::judge::{HangDetector, DiskSample, PROBE_AFTER};
+use self::judge::{DiskSample, HangDetector, PROBE_AFTER};
 use crate::{
     cluster::leadership::hand_over,
     platform::disk_calls::DiskCalls,
     replica::Replica,
-    rpc::{
-        link::{DISK_HANGS, LocalNode},
-        names::Names,
-    },
+    rpc::{link::DISK_HANGS, local_node::LocalNode, names::Names},
 };
 
 const PERIOD: Duration = Duration::from_millis(250);

@@ -10,4 +10,5 @@ pub(crate) mod moves;
 pub(crate) mod operator;
 pub(crate) mod other_clusters;
 mod plan;
+mod readiness;
 pub(crate) mod rejoin;

@@ -12,6 +12,7 @@
 
 mod coordinator;
 mod history;
+mod ids;
 mod opening;
 mod proposal;
 mod report;
@@ -43,11 +44,8 @@ use self::{report::IdleHistories, task::Task, unsent::Unsent};
 use super::{MembershipEnd, OnSend};
 use crate::{refusal::GroupRefusal, replica::Replica, write::Stamper};
 
-pub(crate) use self::{coordinator::MemberId, opening::open};
-pub use self::{
-    coordinator::{DeliveredRecord, MemberLimits},
-    opening::NewGroup,
-};
+pub use self::{coordinator::MemberLimits, ids::DeliveredRecord, opening::NewGroup};
+pub(crate) use self::{ids::MemberId, opening::open};
 
 /// Maximum number of requests in a coordinator's queue. If the queue is full, the connection with the next request
 /// waits.

@@ -7,6 +7,7 @@ mod consumer;
 mod stream;
 #[cfg(test)]
 mod tests;
+pub(crate) mod transform;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

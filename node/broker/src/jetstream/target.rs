@@ -1,5 +1,7 @@
 //! Turns a NATS message into the record of a stream.
 
+pub(crate) mod schedule;
+
 use std::{borrow::Cow, collections::BTreeSet, ops::Bound, sync::Arc};
 
 use crate::{
@@ -17,11 +19,10 @@ use wiber_protocol::{
 };
 
 use super::{
-    config::StreamConfig,
+    config::{StreamConfig, transform::Transform},
     error::{ApiError, require},
     headers,
     times::parse_duration,
-    transform::Transform,
 };
 
 /// Maximum length of a stored subject. It is large enough for the NATS object store to encode a 1,024-byte object name
@@ -313,7 +314,7 @@ impl Target {
     }
 
     pub(crate) fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
-        super::schedule::begin(&mut draft, moment.corrected_us);
+        schedule::begin(&mut draft, moment.corrected_us);
         let (headers, header_block) = headers::for_record(&draft.block);
         let id = headers::value(&draft.block, "Nats-Msg-Id").map(record_id);
         let extras = Extras {

@@ -25,13 +25,14 @@ use wiber_protocol::{
     probe::name_crc,
     status::{Fault, FaultKind},
 };
+use wiber_storage::Disk;
 
 pub use self::probes::FaultyProbes;
 use self::{
     connection::FaultyTransport,
     disk::{FlushDelay, SlowFlushing},
 };
-use super::{machine::Machine, runtime};
+use super::{runtime, transport::Transport};
 
 /// Maximum number of faults of one node. Further faults are refused.
 const MAX_FAULTS: usize = 128;
@@ -63,24 +64,26 @@ impl LinkFaults {
     }
 }
 
-impl Machine {
-    /// Lets faults be injected into this machine's disk and network.
-    pub fn prepare_faults(&mut self, are_allowed: bool) {
-        let faults = Faults::default();
+impl Faults {
+    /// Wraps a disk and a transport, and returns the handle that injects faults into them.
+    pub(super) fn wrap(
+        disk: &mut Arc<dyn Disk>,
+        transport: &mut Arc<dyn Transport>,
+        are_allowed: bool,
+    ) -> Self {
+        let faults = Self::default();
         faults.is_dormant.store(!are_allowed, Relaxed);
-        self.disk = Arc::new(SlowFlushing {
-            inner: self.disk.clone(),
+        *disk = Arc::new(SlowFlushing {
+            inner: disk.clone(),
             delay: faults.flush_delay.clone(),
         });
-        self.transport = Arc::new(FaultyTransport {
-            inner: self.transport.clone(),
+        *transport = Arc::new(FaultyTransport {
+            inner: transport.clone(),
             faults: faults.clone(),
         });
-        self.faults = Some(faults);
+        faults
     }
-}
 
-impl Faults {
     pub(crate) fn are_allowed(&self) -> bool {
         !self.is_dormant.load(Relaxed)
     }

@@ -54,6 +54,11 @@ impl Machine {
         drive(writer);
         Ok((log, recovered))
     }
+
+    /// Lets faults be injected into this machine's disk and network.
+    pub fn prepare_faults(&mut self, are_allowed: bool) {
+        self.faults = Some(Faults::wrap(&mut self.disk, &mut self.transport, are_allowed));
+    }
 }
 
 /// Returns an id that this machine keeps until the next boot, or 0 if the system has no boot id. Nodes with the same id

@@ -24,8 +24,8 @@ use super::{
     convert::{self, from_log_id},
     network::PurgeGoal,
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
-    state_machine::apply_failure,
-    types::{Engine, Metrics, Proposal, TypeConfig},
+    state_machine::{Engine, apply_failure},
+    types::{Metrics, Proposal, TypeConfig},
 };
 use crate::timings::Timings;
 

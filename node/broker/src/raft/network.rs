@@ -5,6 +5,9 @@
 //!
 //! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
 
+mod append_stream;
+mod overlap;
+
 use std::{
     future::Future,
     pin::pin,
@@ -34,7 +37,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Candidacy, append_stream, convert,
+    Candidacy, convert,
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };

@@ -12,7 +12,8 @@ use wiber_protocol::{
 
 use super::{
     convert::{from_membership, from_vote},
-    types::{Engine, LogId, Metrics, TypeConfig},
+    state_machine::Engine,
+    types::{LogId, Metrics, TypeConfig},
 };
 use crate::platform::runtime;
 

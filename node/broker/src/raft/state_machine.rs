@@ -43,6 +43,8 @@ use crate::{
     },
 };
 
+pub(super) type Engine = openraft::Raft<TypeConfig, StateMachine>;
+
 /// The applied state, and the channels that report its changes. Only the Raft engine changes the state. Other tasks
 /// read it.
 #[derive(Clone)]

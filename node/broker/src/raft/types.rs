@@ -8,7 +8,7 @@ use openraft::impls::leader_id_std::LeaderId;
 use wiber_protocol::{entry::EntryKind, membership::Member, upkeep::Upkeep};
 use wiber_state::Applied;
 
-use super::{entry::LogEntry, snapshot_data::SnapshotData, state_machine::StateMachine};
+use super::{entry::LogEntry, snapshot_data::SnapshotData};
 
 /// A log entry that the leader proposes. It has no index yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = crate::raft::EngineRuntime,
 );
 
-pub(super) type Engine = openraft::Raft<TypeConfig, StateMachine>;
 pub(super) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(super) type Payload = openraft::alias::PayloadOf<TypeConfig>;

@@ -1,27 +1,26 @@
 //! Follows a topic or a pattern with a cursor, which waits for new records and reads them page by page.
 
-mod keys;
 mod pattern;
-mod table;
 mod topic;
 
-use std::{ops::Range, sync::Arc};
+use std::sync::Arc;
 
 use tokio::sync::watch;
-use wiber_protocol::ids::LogId;
 use wiber_state::Committed;
 
 use super::{
     fetch::FetchError,
-    render::{Lines, Renderer},
+    render::{Page, Renderer},
 };
 use crate::replica::Replica;
 
-pub(super) use self::{pattern::PatternCursor, table::TableRest, topic::TopicCursor};
+pub(super) use self::{
+    pattern::PatternCursor,
+    topic::{TopicCursor, table::TableRest},
+};
 
 /// Limits of a page: the number of records, and the total size of their bodies or lines in bytes.
 const PAGE_RECORDS: usize = 1_024;
-pub const PAGE_BYTES: usize = 64 << 10;
 
 /// The position of a subscription. `read/start.rs` makes one.
 pub struct Cursor {
@@ -110,43 +109,5 @@ impl Cursor {
             CursorKind::Topic(cursor) => cursor.page(&self.replica, renderer).await,
             CursorKind::Pattern(cursor) => cursor.page(&self.replica, renderer).await,
         }
-    }
-}
-
-/// A page: output lines that are sent to the client together.
-#[derive(Clone, Default)]
-pub struct Page {
-    /// The formatted lines. Subscribers at the same position share this buffer.
-    pub lines: Arc<Vec<u8>>,
-    pub count: usize,
-    pub last: LogId,
-    /// Whether more records may be available. Then the next page follows without a pause.
-    pub is_full: bool,
-}
-
-impl Page {
-    /// Formats records. Returns `None` if there are no records.
-    pub(crate) fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
-        let last = records.last()?.log_id;
-        let mut lines = Vec::new();
-        for committed in records {
-            (renderer.write)(committed, &mut lines);
-        }
-        Some(Self {
-            is_full: lines.len() >= PAGE_BYTES,
-            count: records.len(),
-            last,
-            lines: lines.into(),
-        })
-    }
-
-    /// Adds a range of lines until the page is full. Returns the number of added lines, which is at least one.
-    fn add(&mut self, lines: &Lines, range: Range<usize>) -> usize {
-        let (text, count) = lines.text(range.clone(), PAGE_BYTES.saturating_sub(self.lines.len()));
-        Arc::make_mut(&mut self.lines).extend_from_slice(text);
-        self.count += count;
-        self.last = lines.log_id;
-        self.is_full = count < range.len() || self.lines.len() >= PAGE_BYTES;
-        count
     }
 }

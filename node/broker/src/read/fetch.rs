@@ -9,6 +9,7 @@ mod page;
 mod pattern_start;
 mod places;
 mod retained;
+mod search;
 mod seek;
 mod sieve;
 
@@ -146,7 +147,8 @@ impl Replica {
         selection: Selection,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.read_page(topic, selection, max_bytes, ReadPurpose::Client).await
+        self.read_page(topic, selection, max_bytes, ReadPurpose::Client)
+            .await
     }
 
     async fn read_page(

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
 use wiber_state::Committed;
 
-use super::{cursor::Page, fetch::FetchError};
+use super::fetch::FetchError;
 
 /// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
 /// first. The cache is this large because, on a busy node, the positions of a thousand subscribers can span several
@@ -168,6 +168,46 @@ impl CachedLines {
     fn forget(&mut self, lines: &Lines) {
         self.count -= 1;
         self.bytes -= lines.bytes.len();
+    }
+}
+
+pub const PAGE_BYTES: usize = 64 << 10;
+
+/// A page: output lines that are sent to the client together.
+#[derive(Clone, Default)]
+pub struct Page {
+    /// The formatted lines. Subscribers at the same position share this buffer.
+    pub lines: Arc<Vec<u8>>,
+    pub count: usize,
+    pub last: LogId,
+    /// Whether more records may be available. Then the next page follows without a pause.
+    pub is_full: bool,
+}
+
+impl Page {
+    /// Formats records. Returns `None` if there are no records.
+    pub(crate) fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
+        let last = records.last()?.log_id;
+        let mut lines = Vec::new();
+        for committed in records {
+            (renderer.write)(committed, &mut lines);
+        }
+        Some(Self {
+            is_full: lines.len() >= PAGE_BYTES,
+            count: records.len(),
+            last,
+            lines: lines.into(),
+        })
+    }
+
+    /// Adds a range of lines until the page is full. Returns the number of added lines, which is at least one.
+    pub(super) fn add(&mut self, lines: &Lines, range: Range<usize>) -> usize {
+        let (text, count) = lines.text(range.clone(), PAGE_BYTES.saturating_sub(self.lines.len()));
+        Arc::make_mut(&mut self.lines).extend_from_slice(text);
+        self.count += count;
+        self.last = lines.log_id;
+        self.is_full = count < range.len() || self.lines.len() >= PAGE_BYTES;
+        count
     }
 }
 

@@ -44,11 +44,7 @@ use crate::{
         backup::{self, BackupError},
         slowness,
     },
-    rpc::{
-        link::{Link, LocalNode},
-        links::Links,
-        names::Names,
-    },
+    rpc::{link::Link, links::Links, local_node::LocalNode, names::Names},
     upkeep::{
         disk_space::{self, DiskMeasurement},
         schedules::CheckedExpressions,

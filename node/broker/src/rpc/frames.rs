@@ -8,7 +8,7 @@ use wiber_protocol::{
     rpc::{FRAMES, ForwardReply, Header, Hello, Request, Response},
 };
 
-use super::link::LocalNode;
+use super::local_node::LocalNode;
 use crate::observe::trace::{Trace, record_lamports};
 
 impl LocalNode {

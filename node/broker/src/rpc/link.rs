@@ -33,15 +33,8 @@ use wiber_protocol::{
 };
 
 use self::worker::Worker;
-use super::{addresses::Addresses, peer_formats::PeerFormats};
-use crate::{
-    agreement::Agreement,
-    clock::{Clock, ClusterClock, Lamport},
-    observe::{counters::Counters, trace::Trace},
-    platform::transport::Transport,
-    rpc::shared_identity::SharedIdentity,
-    timings::Timings,
-};
+use super::{addresses::Addresses, local_node::LocalNode};
+use crate::platform::transport::Transport;
 
 /// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
 /// change.
@@ -54,29 +47,6 @@ const QUEUED_REQUESTS: usize = 256;
 const RTT_SAMPLES: usize = 16;
 /// The round-trip samples count as stale if no new one has arrived for this long.
 const RTT_MAX_AGE: Duration = Duration::from_secs(10);
-
-/// The parts of this node that its outgoing connections use.
-pub(crate) struct LocalNode {
-    /// The name and the address under which other nodes know this node.
-    pub member: Member,
-    /// A random number that identifies this process. It reveals two processes with the same Raft id, see
-    /// [`Hello::run`].
-    pub run: u64,
-    /// Set to the reason when another member rejects this process for running on a copy of another running node's data
-    /// folder. This node then stops.
-    pub rejected: watch::Sender<Option<String>>,
-    pub identity: SharedIdentity,
-    /// The newest log format that this node accepts.
-    pub max_format: MaxFormat,
-    pub peer_formats: PeerFormats,
-    pub agreement: Agreement,
-    pub clock: Arc<dyn Clock>,
-    pub cluster_clock: Arc<ClusterClock>,
-    pub lamport: Arc<Lamport>,
-    pub trace: Trace,
-    pub counters: Arc<Counters>,
-    pub timings: &'static Timings,
-}
 
 /// The reason why a request got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

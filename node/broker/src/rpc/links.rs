@@ -6,10 +6,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::RaftId, membership::Member, rpc::Hello};
 
-use super::{
-    addresses::Addresses,
-    link::{Link, LocalNode},
-};
+use super::{addresses::Addresses, link::Link, local_node::LocalNode};
 use crate::platform::transport::Transport;
 
 /// The links of this node, one for each name. Their number stays small, because names come only from the configuration

@@ -11,8 +11,8 @@ use crate::{
     delivery::released_results::ResultFeed,
     platform::pauses::share_thread,
     read::{
-        cursor::{Cursor, NextRead, Page},
-        render::Renderer,
+        cursor::{Cursor, NextRead},
+        render::{Page, Renderer},
     },
 };
 

@@ -3,6 +3,7 @@
 
 mod compat;
 mod feed;
+mod page;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -258,7 +259,9 @@ impl Session {
             });
         }
         let (side, source) = match joined? {
-            Joined::Member(membership, feed) => (MembershipKind::Member(membership), feed::Source::Member(feed)),
+            Joined::Member(membership, feed) => {
+                (MembershipKind::Member(membership), feed::Source::Member(feed))
+            }
             Joined::Coordinated(membership, handle) => (
                 MembershipKind::Coordinated(membership),
                 feed::Source::Coordinated(compat::Assignments::new(replica, handle)),

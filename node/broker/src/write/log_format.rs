@@ -27,7 +27,7 @@ use wiber_state::State;
 
 use crate::{
     raft::{Decision, Raft},
-    rpc::link::LocalNode,
+    rpc::local_node::LocalNode,
     timings::COMMIT_TIMEOUT,
 };
 

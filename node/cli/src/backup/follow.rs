@@ -1,5 +1,5 @@
 //! `wiber backup --follow`: one thread stores the new log entries every two seconds. Others take bases and delete old files
-//! (`bases.rs`), check the place (`watch.rs`, `scrub.rs`) and report to the nodes. Everything that a restart needs is in the place.
+//! (`bases.rs`), check the place (`watch.rs`, `scrubber.rs`) and report to the nodes. Everything that a restart needs is in the place.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use wiber_state::Change;
 use super::{
     PAUSE,
     catalog::{Catalog, Listed, Moment},
-    claim::{self, Changed, WriterClaim, WouldMixBackups, OccupiedByOtherCluster},
+    claim::{self, Changed, OccupiedByOtherCluster, WouldMixBackups, WriterClaim},
     nodes::{self, Fetched},
     progress::Progress,
     roster::Roster,
@@ -108,7 +108,9 @@ fn follow(
         let (claim, progress) = match begun {
             Ok(begun) => begun,
             Err(error) if error.is::<WouldMixBackups>() => return Err(error),
-            Err(error) if !has_begun && (error.is::<PermanentError>() || error.is::<OccupiedByOtherCluster>()) => {
+            Err(error)
+                if !has_begun && (error.is::<PermanentError>() || error.is::<OccupiedByOtherCluster>()) =>
+            {
                 return Err(error);
             }
             Err(error) => {
@@ -201,7 +203,9 @@ impl Follower<'_> {
             }
             let round = self.store_piece(&mut node, with_ticks);
             let until = match round {
-                Err(error) if is_last || error.is::<WouldMixBackups>() || error.is::<Changed>() => return Err(error),
+                Err(error) if is_last || error.is::<WouldMixBackups>() || error.is::<Changed>() => {
+                    return Err(error);
+                }
                 Err(_) => Instant::now() + ROUND / 2,
                 Ok(false) if is_last => break,
                 Ok(false) => began + ROUND,
@@ -233,7 +237,10 @@ impl Follower<'_> {
             }
             Fetched::OtherCluster => bail!(Changed::Cluster),
             Fetched::Foreign(reason) => {
-                bail!(WouldMixBackups(format!("{reason}; use another place than {}", self.store)))
+                bail!(WouldMixBackups(format!(
+                    "{reason}; use another place than {}",
+                    self.store
+                )))
             }
         };
         let is_full = bytes.len() >= FULL_PIECE_BYTES;

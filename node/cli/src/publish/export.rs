@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io::IsTerminal as _};
 
 use anyhow::ensure;
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
     config::NodeSpec,
@@ -12,6 +12,7 @@ use wiber_protocol::{
     settings::Retention,
 };
 
+use super::edge::Edge;
 use crate::{
     exit_codes,
     format::escaped,
@@ -32,14 +33,6 @@ pub(crate) struct ExportOptions {
     topic: String,
     #[command(flatten)]
     nodes: NodesOptions,
-}
-
-/// The first and the last line. An export that is not whole lacks the last one. Those of the releases have neither.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "export", rename_all = "lowercase")]
-pub(super) enum Edge {
-    Start,
-    End { records: u64 },
 }
 
 /// The export of a topic that replaces keys gives up after this many times its records, or of [`CHASED_RECORDS`].

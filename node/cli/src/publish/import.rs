@@ -25,7 +25,7 @@ pub(super) use self::mark::MARKS;
 use self::mark::{Line, Part};
 use super::{
     batch::input::Batch,
-    export::Edge,
+    edge::Edge,
     lines::{Lines, NumberedLine},
 };
 use crate::{

@@ -9,13 +9,13 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_client::{Client, Publish};
+use wiber_client::{Client, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, Publish};
 use wiber_protocol::{
     line::{check_headers, check_message},
     record::LARGEST_BODY_BYTES,
 };
 
-use super::{record_options::RecordOptions, result::ResultOptions};
+use super::record_options::RecordOptions;
 use crate::{
     exit::{UsageError, usage},
     exit_codes,
@@ -211,6 +211,29 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, &'static str> {
         Ok(timeout)
     } else {
         Err("a timeout is between 1ms and 86400s")
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ResultOptions {
+    /// Wait for the result of this job for up to --timeout, and print it. Fails if the job is dead, cancelled or lost
+    #[arg(long)]
+    pub(super) wait_result: bool,
+    /// Ask the worker to store each job's result for this time [default with --wait-result: 1h]
+    #[arg(long, value_name = "TIME", value_parser = when::span_ms)]
+    pub result_ttl: Option<u64>,
+    /// Wait for the result of this group [default: `workers`, or else the topic's only group]
+    #[arg(long, value_parser = topic::group, requires = "wait_result")]
+    pub group: Option<String>,
+}
+
+impl ResultOptions {
+    /// Adds the header that asks for a result, if one is wanted.
+    pub(super) fn ask(&self, headers: &mut Vec<(String, String)>) {
+        let lacks_header = self.wait_result && !headers.iter().any(|(key, _)| key == HEADER_RESULT_TTL);
+        let default_ms = lacks_header.then_some(DEFAULT_RESULT_TTL.as_millis());
+        let ttl_ms = self.result_ttl.map(|ms| u128::from(ms.max(1))).or(default_ms);
+        headers.extend(ttl_ms.map(|ms| (HEADER_RESULT_TTL.to_owned(), ms.to_string())));
     }
 }
 

@@ -3,16 +3,15 @@
 //! A job asks for its result with a header. The worker's finish stores the result in `results.<topic>`, under the job's id as
 //! its key and with a time to live.
 
-mod error;
 mod wait;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use wiber_protocol::jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, RESULTS_PREFIX};
+use wiber_protocol::jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, QUEUE_GROUP, RESULTS_PREFIX};
 
-pub use self::{error::ResultError, wait::AwaitedResult};
-use crate::{Client, Publish, RecordDetails, RecordLine};
+pub use self::wait::AwaitedResult;
+use crate::{Client, Publish, Published, QueueHandle, RecordDetails, RecordLine, ResultError};
 
 /// The header by which a job asks for its result. Its value is the result's time to live in milliseconds.
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
@@ -101,6 +100,14 @@ impl Client {
         let name = results_topic(topic);
         wiber_protocol::line::check_topic(&name)
             .map_err(|error| ResultError::rejected(&format!("{error}, also `{name}` for the results")))
+    }
+}
+
+impl QueueHandle {
+    /// Names the result of a job that was enqueued with [`Publish::ask_result`], like [`Client::result_of`].
+    pub fn result_of(&self, job: &Published) -> AwaitedResult {
+        let awaited = self.group.client.result_of(&self.group.topic, &job.id);
+        awaited.offset(job.offset).group(QUEUE_GROUP)
     }
 }
 

@@ -4,14 +4,12 @@
 
 mod error;
 mod jobs;
-mod obstacle;
 mod outcome;
 mod parts;
 mod queue;
 mod setup;
 mod slow;
 mod step;
-mod worker;
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +29,6 @@ pub use self::{
     queue::QueueHandle,
     setup::GroupSetup,
     step::Step,
-    worker::{DEFAULT_MAX_RUN, JobError, JobResults, Worker, WorkerEvent},
 };
 use crate::{
     Client, DEFAULT_ACK_DEADLINE, Publish, Published,
@@ -60,7 +57,7 @@ use crate::{
 pub struct Group {
     pub(super) client: Client,
     pub(super) topic: Arc<str>,
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     deadline: Duration,
 }
 
@@ -76,7 +73,7 @@ impl Client {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }
 

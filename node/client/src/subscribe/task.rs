@@ -1,5 +1,7 @@
 //! The background task of a subscription. The task reconnects after each failure, and keeps the position.
 
+mod restart;
+
 use std::{pin::pin, sync::Arc};
 
 use tokio::{
@@ -15,7 +17,8 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{SubscriptionEvent, order::Order, position::Position, restart::PendingRestart};
+use self::restart::PendingRestart;
+use super::{SubscriptionEvent, order::Order, position::Position};
 use crate::{
     Detailed, Inner, Meter, Refusal, Restart,
     connection_error::ConnectionError,

@@ -21,13 +21,8 @@ use wiber_protocol::{
 };
 
 use self::bounds::Bounds;
-use super::{
-    Bench, Figure, Row,
-    cluster::NodeOptions,
-    figures::{count, thousands},
-    speed::load,
-    wait_for,
-};
+use super::{Bench, Figure, Row, cluster::NodeOptions, figures::thousands, speed::load, wait_for};
+use crate::numbers::count;
 
 /// The options that set each node's clock wrong. `--allow-faults` lets the suite change a clock's error later.
 pub(super) const NODE_OPTIONS: NodeOptions = [

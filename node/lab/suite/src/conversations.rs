@@ -19,11 +19,9 @@ use serde_json::Value;
 use wiber_cli::admin;
 
 use super::{
-    Cluster, Figure, Guard, Home, Plan, Results, Row,
-    conn::Conn,
-    figures::{count, median},
-    machine, wait_for,
+    Cluster, Figure, Guard, Home, Plan, Results, Row, conn::Conn, figures::median, machine, wait_for,
 };
+use crate::numbers::count;
 
 /// The number of messages in each conversation.
 const MESSAGES: u64 = 50;

@@ -9,6 +9,7 @@ use super::{
     plan::{Row, Scale},
     readback::ReadBack,
 };
+use crate::numbers::{count, group};
 
 /// The highest or lowest acceptable value of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -124,22 +125,6 @@ pub(super) fn thousands(value: f64) -> String {
     let text = format!("{value:.decimals$}");
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
     group(whole) + rest
-}
-
-/// Formats a count with thousands separators.
-pub(super) fn count(things: u64) -> String {
-    group(&things.to_string())
-}
-
-fn group(digits: &str) -> String {
-    let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) && !out.ends_with('-') {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
 }
 
 /// The results of one run of the suite.

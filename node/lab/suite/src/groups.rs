@@ -11,10 +11,10 @@ use wiber_cli::bench::number;
 use super::{
     Bench, Figure, Row,
     conn::Conn,
-    figures::count,
     speed::load,
     topics::{leader, send_all},
 };
+use crate::numbers::count;
 
 const KEYS: u64 = 10_000;
 /// The groups that pass the same backlog. With several, a state that grew with it would show in the nodes' memory.

@@ -62,7 +62,7 @@ fn fill(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     bench.cluster.await_settled()?;
     let name = format!(
         "loading {} messages of 256 B",
-        super::figures::count(bench.plan.history_messages)
+        crate::numbers::count(bench.plan.history_messages)
     );
     let figure = Figure::new(Row::History, name, outcome.per_second(), "msg/s");
     bench.note(figure.noting(format!("{:.0} s", outcome.elapsed.as_secs_f64())));

@@ -20,6 +20,7 @@ mod jetstream;
 mod jobs;
 mod ledger;
 mod machine;
+mod numbers;
 mod plan;
 mod queue;
 mod readback;

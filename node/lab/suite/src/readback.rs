@@ -19,9 +19,9 @@ use wiber_protocol::{
 use super::{
     cluster::Cluster,
     conn::Conn,
-    figures::count,
     ledger::{Ledger, TopicLedger, fingerprint},
 };
+use crate::numbers::count;
 
 /// The result of reading all records back from each node.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -17,7 +17,8 @@ use rustix::{
 };
 use wiber_cli::bench::{Ack, Latencies, Observer as _, number};
 
-use super::{Bench, Figure, Row, conn::Conn, figures::count};
+use super::{Bench, Figure, Row, conn::Conn};
+use crate::numbers::count;
 
 const TOPIC: &str = "subscribers";
 /// The publish rates to try, in messages per second, highest first. The first one is the target.

@@ -12,7 +12,8 @@ use serde::Deserialize;
 use wiber_cli::bench::Load;
 use wiber_protocol::line::ConversationReply;
 
-use super::{Bench, Figure, Row, conn::Conn, figures::count, speed::load, wait_for};
+use super::{Bench, Figure, Row, conn::Conn, speed::load, wait_for};
+use crate::numbers::count;
 
 /// The number of publishes that are sent before their answers are read.
 const WINDOW: u64 = 1_024;

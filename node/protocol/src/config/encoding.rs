@@ -1,6 +1,6 @@
 //! Reads the text of a configuration file as editors save it, and explains the mistakes that come from pasting.
 
-use super::read::Fault;
+use super::fault::Fault;
 use crate::text::Decoder;
 
 /// Converts a file to text. Comments may have any encoding, and the indentation may have no-break spaces.

@@ -5,8 +5,6 @@
 
 mod connection;
 mod conversation;
-mod headers;
-mod keys;
 mod listing;
 mod options;
 pub mod people;
@@ -26,8 +24,6 @@ use std::fmt;
 pub use self::{
     connection::ConnectionCommand,
     conversation::{ConversationCommand, ConversationQuery, ConversationReply},
-    headers::{check_headers, decode_header},
-    keys::{KeySubscribeCommand, Keys},
     options::PublishOptions,
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},
@@ -37,7 +33,10 @@ pub use self::{
     },
     settings::check_setting,
     stop::StopCommand,
-    subscribe::{Membership, SubscribeCommand, SubscribeStart},
+    subscribe::{
+        Membership, SubscribeCommand, SubscribeStart,
+        keys::{KeySubscribeCommand, Keys},
+    },
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
     work::{
@@ -54,6 +53,8 @@ use self::{
         take_topic, take_word,
     },
 };
+use super::error::LineError;
+pub use super::headers::{check_headers, decode_header};
 
 const USAGE_PING: LineError = LineError::Usage("PING");
 const USAGE_PUB: LineError = LineError::Usage("PUB <topic> [--id <id>] <message>");
@@ -85,50 +86,6 @@ const USAGE_GROUP: LineError = LineError::Usage(
     "GROUP <topic> <group> (--delete | --seek <offset> | --since <time> | --set [<settings>])",
 );
 const USAGE_DELAYED: LineError = LineError::Usage("DELAYED <topic> [--after <id>] [--limit <n>]");
-
-/// The error for a line that is not a valid command. Its `Display` text is the reply line without the line end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LineError {
-    /// The verb is unknown.
-    Unknown,
-    /// A count or an offset is not a whole number from 0 up.
-    NotAnInt,
-    /// The line has another mistake, for example wrong arguments. The text shows the right form or names the mistake.
-    Usage(&'static str),
-    /// The message has more than `max_bytes` bytes, the limit of this node.
-    TooLarge { max_bytes: usize },
-}
-
-impl LineError {
-    pub const NOT_UTF8: Self = Self::Usage("the line is not UTF-8 text");
-    pub const TOO_LONG: Self = Self::Usage("a line has at most 1052672 bytes");
-    pub const BATCH_TOO_LARGE: Self =
-        Self::Usage("a batch has at most 2097152 bytes of messages, ids, keys and headers");
-    /// The answer of the releases, which take no delayed message in a batch.
-    pub const DELAY_IN_BATCH: Self = Self::Usage("a message in a batch cannot have --delay or --at");
-    pub const NEEDS_KEY: Self =
-        Self::Usage("this topic is a NATS work queue, so a message needs --key with its subject");
-    pub const NOT_IN_BATCH: Self = Self::Usage("a batch contains only PUBLISH commands");
-
-    /// Appends the reply line, with its line end.
-    pub fn write(self, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.to_string().as_bytes());
-        out.push(b'\n');
-    }
-}
-
-impl fmt::Display for LineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown => f.write_str("ERR unknown"),
-            Self::NotAnInt => f.write_str("ERR n_must_be_int"),
-            Self::Usage(form) => write!(f, "ERR usage: {form}"),
-            Self::TooLarge { max_bytes } => write!(f, "ERR too_large {max_bytes}"),
-        }
-    }
-}
-
-impl std::error::Error for LineError {}
 
 /// A parsed command. If a client asks for too many records, the count is reduced to the command's limit.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use wiber_broker::{ConversationWatch, NotStored, platform::runtime};
 use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationReply, Reply};
 
-use super::{Delivery, Disconnected, Responder, Subscribed};
+use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
+    pages::{Delivery, Form},
     refusals,
-    subscription::{Form, Subscription},
+    subscription::Subscription,
 };
 
 /// The name of a connection's one watch among its subscriptions. No topic has it, because of the spaces.

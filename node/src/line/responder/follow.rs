@@ -6,7 +6,7 @@ use wiber_broker::{Following, platform::runtime, read::cursor::NextRead};
 use wiber_protocol::line::{KeySubscribeCommand, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
-use crate::line::subscription::{Form, Subscription};
+use crate::line::{pages::Form, subscription::Subscription};
 
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription

@@ -13,8 +13,11 @@ use wiber_protocol::line::{
     self, DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT, Reply, SubscribeCommand, WorkCommand, WorkReply, WorkRequest,
 };
 
-use super::{Disconnected, Queued, Responder, Subscribed};
-use crate::line::{refusals, subscription::Form};
+use super::{Disconnected, Responder, Subscribed};
+use crate::line::{
+    pages::{Form, Queued},
+    refusals,
+};
 
 impl Responder<'_> {
     pub(super) async fn work(

@@ -9,8 +9,8 @@ use wiber_protocol::{
     line::{GroupName, JobsCommand, LineError, WorkReply},
 };
 
-use super::{Disconnected, Queued, Responder};
-use crate::line::refusals;
+use super::{Disconnected, Responder};
+use crate::line::{pages::Queued, refusals};
 
 impl Responder<'_> {
     pub(super) async fn jobs(

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use wiber_broker::{NotStored, ReadError, RelayListener, platform::runtime};
 use wiber_protocol::people::{PeopleCommand, PeopleReply};
 
-use super::{Delivery, Disconnected, Responder, Subscribed};
+use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
+    pages::{Delivery, Form},
     refusals,
-    subscription::{Form, Subscription},
+    subscription::Subscription,
 };
 
 /// The name of the listener among a connection's subscriptions. No topic has it, because of the spaces.

@@ -16,8 +16,8 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
 };
 
-use super::{Disconnected, BatchStart, Queued, Responder};
-use crate::line::refusals;
+use super::{BatchStart, Disconnected, Responder};
+use crate::line::{pages::Queued, refusals};
 
 const TOPIC_BUSY: &str = "the topic is being deleted or restored, or has just had its last message, or too many purges are running: try again";
 
@@ -252,7 +252,12 @@ impl Responder<'_> {
         reply.write(&mut self.out);
     }
 
-    fn for_each<'a>(&mut self, named: &'a RecordNames, mut heads: &[BatchStart], reply: impl Fn(&'a str) -> Reply<'a>) {
+    fn for_each<'a>(
+        &mut self,
+        named: &'a RecordNames,
+        mut heads: &[BatchStart],
+        reply: impl Fn(&'a str) -> Reply<'a>,
+    ) {
         let mut records = named.requests().zip(named.iter()).enumerate();
         while let Some((at, (request, (_, id)))) = records.next() {
             if let Some(Request::Step(_, count)) = request {

@@ -11,8 +11,11 @@ use wiber_protocol::{
     line::{JobReply, JobRequest, LineError, Reply, StepRequest},
 };
 
-use super::{Disconnected, Queued, Responder, Subscribed};
-use crate::line::{refusals, subscription::Form};
+use super::{Disconnected, Responder, Subscribed};
+use crate::line::{
+    pages::{Form, Queued},
+    refusals,
+};
 
 /// The waits count as one subscription of their connection, under a name that no topic has.
 const WAITS: &str = "ends of jobs";

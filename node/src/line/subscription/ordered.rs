@@ -8,8 +8,9 @@ use wiber_broker::{
     Committed, Following, ReadError,
     budget::input::OrderPermit,
     read::{
-        cursor::{Cursor, NextRead, PAGE_BYTES},
+        cursor::{Cursor, NextRead},
         fetch::FetchError,
+        render::PAGE_BYTES,
     },
 };
 use wiber_protocol::{

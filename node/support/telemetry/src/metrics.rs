@@ -3,6 +3,7 @@
 mod histogram;
 mod memory;
 mod page;
+mod proc_file;
 mod process;
 
 pub use self::{

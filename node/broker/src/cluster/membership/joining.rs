@@ -18,6 +18,7 @@ use wiber_protocol::{
 use super::{
     admission::{self, Admission, KnownMember},
     operator::CurrentRequest,
+    readiness::{has_caught_up, is_live},
 };
 use crate::{
     raft::{MembershipId, RaftState},
@@ -29,8 +30,6 @@ use crate::{
 /// A joining node has this long to catch up with the log. After that, another node can join. The slow node keeps its
 /// entries and asks again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A joining node has not caught up while it lags by more than this number of entries.
-const CATCH_UP_LAG: u64 = 256;
 
 /// The handler of join requests. One node joins at a time.
 pub(crate) struct Joining {
@@ -189,12 +188,6 @@ impl Joining {
     }
 }
 
-/// Returns whether the member `id` has answered this leader recently. The leader itself is always live.
-pub(super) fn is_live(state: RaftState<'_>, id: RaftId, timings: &Timings) -> bool {
-    let is_recent = |age| age <= timings.member_silence;
-    state.leader() == Some(id) || state.since_ack(id).is_some_and(is_recent)
-}
-
 /// Adds the joining node as a learner, and makes it a voter when it has caught up. Returns `false` if it already was a
 /// voter.
 async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest) -> anyhow::Result<bool> {
@@ -314,12 +307,4 @@ async fn await_caught_up(replica: &Replica, id: RaftId) -> anyhow::Result<()> {
         Ok(Err(stopped)) => Err(stopped.into()),
         Err(_) => anyhow::bail!("it did not catch up within {} s", CATCH_UP_TIMEOUT.as_secs()),
     }
-}
-
-/// Returns whether the member `id` has the log entry `last_at_start`, and lags by at most [`CATCH_UP_LAG`] entries.
-pub(super) fn has_caught_up(leader: RaftState<'_>, id: RaftId, last_at_start: u64) -> bool {
-    leader.match_index(id).is_some_and(|matched| {
-        matched >= last_at_start
-            && leader.last_log_index().unwrap_or(0).saturating_sub(matched) <= CATCH_UP_LAG
-    })
 }

@@ -21,8 +21,8 @@ use wiber_protocol::{
 
 use super::{
     admission::RequestedChange,
-    joining::{has_caught_up, is_live},
-    plan::{self, Refusal, LeaderView, MembershipAction},
+    plan::{self, LeaderView, MembershipAction, Refusal},
+    readiness::{has_caught_up, is_live},
 };
 use crate::{
     cluster::leadership::hand_over,

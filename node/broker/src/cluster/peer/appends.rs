@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
-use super::{full_disk, server::Answers};
+use super::{answers::Answers, full_disk};
 use crate::{
     cluster::divergence::conflict,
     raft::{DecodedAppend, EngineStopped},

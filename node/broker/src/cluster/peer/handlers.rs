@@ -33,7 +33,7 @@ use crate::{
     raft::{DecodedAppend, PeerCheck as _},
     read::ReadIndexError,
     replica::{Replica, ReplicaCell, leader::Leader},
-    rpc::{link::LocalNode, links::Links},
+    rpc::{links::Links, local_node::LocalNode},
     write::{PublishResult, Submission},
 };
 

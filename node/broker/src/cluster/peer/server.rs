@@ -17,7 +17,10 @@ use wiber_protocol::{
 };
 use wiber_state::mutant::{self, Mutant};
 
-use super::appends;
+use super::{
+    answers::{Answer, Answers},
+    appends,
+};
 use crate::{
     cluster::peer::handlers,
     platform::transport::{Connection, FramesIn, FramesOut},
@@ -25,7 +28,8 @@ use crate::{
     rpc::{
         frames,
         inbound::{Inbound, InboundConnection},
-        link::{ARRIVING, DISK_HANGS, LocalNode},
+        link::{ARRIVING, DISK_HANGS},
+        local_node::LocalNode,
         names::Names,
     },
 };
@@ -44,30 +48,6 @@ pub(crate) struct Server {
     pub inbound: Inbound,
     pub replica: ReplicaCell,
     pub handlers: handlers::Handlers,
-}
-
-/// An answer that waits to be sent.
-struct Answer {
-    request: Header,
-    kind: RpcKind,
-    response: Response,
-}
-
-/// The queue for the answers of one connection. Clones share the queue.
-#[derive(Clone)]
-pub(super) struct Answers(mpsc::Sender<Answer>);
-
-impl Answers {
-    /// Queues the answer to one request, and waits while the queue is full. Returns `None` when the connection is
-    /// over.
-    pub(super) async fn send(&self, request: Header, kind: RpcKind, response: Response) -> Option<()> {
-        let answer = Answer {
-            request,
-            kind,
-            response,
-        };
-        self.0.send(answer).await.ok()
-    }
 }
 
 /// Serves one peer's connection until it ends. Returns why it ended.

@@ -11,7 +11,7 @@ use wiber_state::mutant::{self, Mutant};
 use wiber_storage::FileDamage;
 
 use super::{Repairs, cut};
-use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::link::LocalNode};
+use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::local_node::LocalNode};
 
 /// The small files are checked this often even if a pass of the scrubber takes hours.
 const SMALL_FILES_PERIOD: Duration = Duration::from_mins(1);

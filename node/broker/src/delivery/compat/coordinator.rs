@@ -26,28 +26,21 @@ use wiber_state::{
 
 pub(crate) use wiber_state::Failure as DeliveryFailure;
 
-use super::history::History;
+use super::{
+    history::History,
+    ids::{DeliveredRecord, MemberId},
+};
 
 /// Maximum number of dead letters in a plan. The limit is low because each dead letter contains a message body.
 const MAX_DEAD_LETTERS: usize = 16;
 /// If dead letters could not be stored, the coordinator waits for this time before it tries again.
 const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(1);
 
-/// Identifies a member within one coordinator.
-pub(crate) type MemberId = u64;
-
 /// The replicated state of a group and its topic at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub group: &'a GroupState,
     pub topic: Offsets<'a>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeliveredRecord {
-    pub offset: u64,
-    /// The number of the delivery attempt, from 1.
-    pub delivery: u32,
 }
 
 /// The next step of a group. It is written to the log before the records are delivered.

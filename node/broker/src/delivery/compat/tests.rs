@@ -17,7 +17,10 @@ use wiber_protocol::{
 };
 use wiber_state::{Change, GroupState, State};
 
-use super::coordinator::{Coordinator, DeliveredRecord, DeliveryFailure, MemberId, Plan, View};
+use super::{
+    coordinator::{Coordinator, DeliveryFailure, Plan, View},
+    ids::{DeliveredRecord, MemberId},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_DELIVERIES: u32 = 3;

@@ -13,8 +13,7 @@ use wiber_protocol::{
 };
 use wiber_state::WindowLimits;
 
-use super::{SECOND, is_default, limit, millis, pattern};
-use crate::jetstream::transform::Transform;
+use super::{SECOND, is_default, limit, millis, pattern, transform::Transform};
 
 /// A metadata key. Setting it to `cluster` makes a stream from an earlier release measure its messages' ages by cluster
 /// time.

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{Committed, Matched, State, Topic};
 
-use super::{PAGE_BYTES, PAGE_RECORDS, Page};
+use super::PAGE_RECORDS;
 use crate::{
     applied::patterns::{PatternWatch, Scope},
     platform::pauses::share_thread,
     read::{
         fetch::{FetchError, LogPlace},
-        render::{Lines, Renderer},
+        render::{Lines, PAGE_BYTES, Page, Renderer},
     },
     replica::Replica,
 };
@@ -238,7 +238,12 @@ impl PatternCursor {
 
     /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::take`], but skips
     /// records that are deleted or already delivered.
-    fn take_stored(&mut self, replica: &Replica, page: &mut PageRecords, mut records: Vec<Committed>) -> bool {
+    fn take_stored(
+        &mut self,
+        replica: &Replica,
+        page: &mut PageRecords,
+        mut records: Vec<Committed>,
+    ) -> bool {
         let state = replica.state.read();
         if !self.place.is_checked(&state) {
             self.forget_found();

@@ -1,14 +1,18 @@
 //! Reads one topic for a subscription: waits for new records and fetches them by offset.
 
+mod keys;
+pub(super) mod table;
+
 use tokio::sync::watch;
 use wiber_protocol::line::Keys;
 use wiber_state::{Committed, FoundEntries, Position, Query, Selection, Start};
 
-use super::{NextRead, PAGE_BYTES, PAGE_RECORDS, Page, TableRest, keys::FollowedKeys};
+use self::keys::FollowedKeys;
+use super::{NextRead, PAGE_RECORDS, TableRest};
 use crate::{
     read::{
         fetch::FetchError,
-        render::{Renderer, SharedPage},
+        render::{PAGE_BYTES, Page, Renderer, SharedPage},
     },
     replica::Replica,
 };

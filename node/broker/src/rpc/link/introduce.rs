@@ -13,8 +13,10 @@ use wiber_protocol::{
     rpc::{Body, Frame, Hello, Request, Response},
 };
 
-use super::LocalNode;
-use crate::platform::transport::{Connection, Transport};
+use crate::{
+    platform::transport::{Connection, Transport},
+    rpc::local_node::LocalNode,
+};
 
 /// After a peer has closed this many connections in a row without answering, assume that it does not support
 /// [`Request::Hello`].

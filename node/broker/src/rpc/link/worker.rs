@@ -11,13 +11,13 @@ use wiber_protocol::{
     rpc::{Body, Frame, Response},
 };
 
-use super::{ARRIVING, Connected, LinkError, LocalNode, Outgoing, Pending, Presence, Shared, introduce};
+use super::{ARRIVING, Connected, LinkError, Outgoing, Pending, Presence, Shared, introduce};
 use crate::{
     platform::{
         runtime,
         transport::{Connection, FramesIn, FramesOut, Transport},
     },
-    rpc::{addresses::Addresses, frames},
+    rpc::{addresses::Addresses, frames, local_node::LocalNode},
 };
 
 /// Maximum number of requests that were sent and are not answered yet. At this limit, new requests fail.

@@ -8,10 +8,10 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::feed::{JobPage, PAGE_BYTES};
+use super::page::{JobPage, PAGE_BYTES};
 use crate::{
     delivery::{
-        MembershipEnd, MemberOutput,
+        MemberOutput, MembershipEnd,
         compat::{DeliveredRecord, MemberHandle},
     },
     read::fetch::FetchError,

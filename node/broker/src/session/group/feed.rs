@@ -5,18 +5,19 @@ use std::sync::Arc;
 use wiber_protocol::event::EventKind;
 use wiber_state::{Committed, Key};
 
-use super::compat::Assignments;
+use super::{
+    compat::Assignments,
+    page::{JobPage, PAGE_BYTES},
+};
 use crate::{
     budget::output::Account,
-    delivery::{Feed, Job, MembershipEnd, MemberOutput, OnSend},
+    delivery::{Feed, Job, MemberOutput, MembershipEnd, OnSend},
     observe::counters::count_many,
     platform::pauses::share_thread,
     read::fetch::FetchError,
     session::{ReadError, Session},
 };
 
-/// Maximum size of a page, in bytes of record bodies.
-pub(super) const PAGE_BYTES: usize = 256 << 10;
 /// The typical overhead of a job's `RECORD` line, in bytes: the line's size minus the record's size.
 const LINE_BYTES: usize = 384;
 
@@ -46,9 +47,6 @@ pub(super) enum Source {
     Member(Feed),
     Coordinated(Assignments),
 }
-
-/// `(records, their RECORD lines, callback to run when the lines are sent)`.
-pub(super) type JobPage = (Vec<Committed>, Vec<u8>, OnSend);
 
 impl MemberFeed {
     /// Waits until there is something to send, and room for it in the output budget.

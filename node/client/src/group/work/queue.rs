@@ -16,8 +16,8 @@ use wiber_protocol::{
     line::{Crashed, JobReply, JobRequest, JobsCommand, MAX_LISTED, WorkReply},
 };
 
-use super::{Group, WorkError, Worker, jobs::line_of};
-use crate::{AwaitedResult, Client, NewJob, Publish, PublishError, Published, Refusal, attempts::Repeat};
+use super::{Group, WorkError, jobs::line_of};
+use crate::{Client, NewJob, Publish, PublishError, Published, Refusal, attempts::Repeat};
 
 /// A handle for a queue; made by [`Client::queue`]. It declares the queue before its first job. Keep it or clone it, because
 /// each new handle declares again.
@@ -35,9 +35,9 @@ use crate::{AwaitedResult, Client, NewJob, Publish, PublishError, Published, Ref
 /// ```
 #[derive(Clone, Debug)]
 pub struct QueueHandle {
-    group: Group,
-    changes: Arc<QueueChanges>,
-    by: Option<Declarer>,
+    pub(in crate::group) group: Group,
+    pub(in crate::group) changes: Arc<QueueChanges>,
+    pub(in crate::group) by: Option<Declarer>,
     is_declared: Arc<AtomicBool>,
 }
 
@@ -98,7 +98,7 @@ impl Client {
 
 impl Group {
     /// Declares the queue of this group's topic.
-    pub(super) async fn declare(
+    pub(in crate::group) async fn declare(
         &self,
         changes: QueueChanges,
         by: Option<Declarer>,
@@ -255,19 +255,6 @@ impl QueueHandle {
             WorkError::Unknown(reason) | WorkError::Unavailable(reason) => PublishError::Unavailable(reason),
             refusal => PublishError::Rejected(format!("cannot declare the queue: {refusal}")),
         })
-    }
-
-    /// Returns a worker that declares the queue and runs one job at a time.
-    pub fn worker(&self) -> Worker {
-        self.group
-            .worker()
-            .of_queue(QueueChanges::clone(&self.changes), self.by)
-    }
-
-    /// Names the result of a job that was enqueued with [`Publish::ask_result`], like [`Client::result_of`].
-    pub fn result_of(&self, job: &Published) -> AwaitedResult {
-        let awaited = self.group.client.result_of(&self.group.topic, &job.id);
-        awaited.offset(job.offset).group(QUEUE_GROUP)
     }
 
     /// Returns the queue's group, which lists, pauses, runs, cancels and redrives its jobs.

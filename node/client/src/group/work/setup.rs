@@ -11,8 +11,8 @@ use crate::{GroupChanges, OnExhausted, Order, SubscribeStart};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct GroupSetup {
-    pub(super) start: Option<SubscribeStart>,
-    pub(super) changes: GroupChanges,
+    pub(in crate::group) start: Option<SubscribeStart>,
+    pub(in crate::group) changes: GroupChanges,
 }
 
 impl From<GroupChanges> for GroupSetup {

@@ -15,6 +15,7 @@ pub(crate) mod shop;
 mod short;
 mod shown;
 mod steps;
+mod stored;
 mod tasks;
 mod topics;
 mod window;
@@ -30,10 +31,7 @@ use wiber_protocol::{
 };
 
 use self::{
-    groups::GroupOracle,
-    log::{CommittedLog, Stored},
-    short::Histories,
-    topics::Requests,
+    groups::GroupOracle, log::CommittedLog, short::Histories, stored::Stored, topics::Requests,
     window::Window,
 };
 pub use self::{
@@ -45,7 +43,7 @@ pub use self::{
 };
 pub(crate) use self::{
     nats::{Delivered, StreamMessage},
-    steps::{AwaitedInput, Report, JobInLog},
+    steps::{AwaitedInput, JobInLog, Report},
     tasks::{RequestKind, SeenAttempt},
 };
 use crate::{count::Count, world::World};

@@ -107,7 +107,7 @@ impl Library {
         let waits = self.jobs.min(10_000);
         let calls = name("adds, runs and awaits 64 at a time");
         let is_late = name("gets the median of 500 awaited results late by");
-        let awaits = name(&format!("awaits {} at once", figures::count(waits)));
+        let awaits = name(&format!("awaits {} at once", crate::numbers::count(waits)));
         vec![
             add,
             work(Reading::RateAbovePeer(1.5)),

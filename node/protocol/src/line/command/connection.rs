@@ -1,9 +1,9 @@
 //! `CONNECTION` and `REVOKE`, see [`crate::revocation`]. They are no variants of [`super::Command`], because programs match that
 //! type exhaustively.
 
-use super::{LineError, words::next_word};
+use super::words::next_word;
 use crate::{
-    line::push_fmt,
+    line::{error::LineError, push_fmt},
     revocation::{ConnectionName, MAX_REVOKED_NAMES},
 };
 

@@ -1,8 +1,7 @@
 //! `CONVERSATIONS`, `MARK` and `READ --before`, with which a messenger lists, marks and pages back.
 
 use super::{
-    Command, CommandError, LineError, ReadCommand, ReadSelect, ReadStart,
-    headers::push_encoded,
+    Command, CommandError, ReadCommand, ReadSelect, ReadStart,
     words::{
         check, check_topic, decoded, next_word, number, once, push_option, take_number, take_topic, take_word,
     },
@@ -10,6 +9,8 @@ use super::{
 use crate::line::{
     Consistency,
     conversation::{ConversationPage, DEFAULT_CONVERSATIONS, MAX_AT_ONCE, Mark, check_person, side_of},
+    error::LineError,
+    headers::push_encoded,
     push_fmt,
 };
 

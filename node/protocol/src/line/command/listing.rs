@@ -1,13 +1,13 @@
 //! The `TOPICS`, `GROUPS` and `DELAYED` commands, which list by name.
 
 use super::{
-    Command, LineError, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS,
+    Command, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS,
     words::{
         check, check_id, check_pattern, check_topic, next_word, no_words, once, push_option, push_words,
         take_id, take_number, take_topic,
     },
 };
-use crate::line::MAX_LISTED;
+use crate::line::{MAX_LISTED, error::LineError};
 
 /// A limit of 0 is refused, because it would return an empty page, which clients take for the end of the list.
 const NO_TOPICS: LineError = LineError::Usage("--limit is a number of topics from 1 up");

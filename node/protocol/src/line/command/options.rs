@@ -1,14 +1,16 @@
 //! The options of `PUBLISH` for keys, expiry and later delivery.
 
 use super::{
-    LineError, USAGE_PUBLISH,
-    headers::push_encoded_option,
+    USAGE_PUBLISH,
     words::{
         check, check_key, millis, once, parse_seconds, push_option, push_time, push_words, take_key,
         take_millis, take_number, take_word,
     },
 };
-use crate::record::{Delay, Extras};
+use crate::{
+    line::{error::LineError, headers::push_encoded_option},
+    record::{Delay, Extras},
+};
 
 const NEEDS_KEY: LineError = LineError::Usage("--end-key and --expect-key need --key");
 const BAD_TTL: LineError = LineError::Usage("--ttl is at least 1 millisecond");

@@ -2,13 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    LineError,
-    headers::push_encoded,
-    words::{check, decoded, next_word, number},
-};
+use super::words::{check, decoded, next_word, number};
 use crate::line::{
     conversation::{MAX_AT_ONCE, check_person},
+    error::LineError,
+    headers::push_encoded,
     push_fmt,
 };
 

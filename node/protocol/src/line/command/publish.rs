@@ -1,14 +1,17 @@
 //! The publish commands. The message of a `PUB` is the rest of its line. The message of a `PUBLISH` follows its line.
 
 use super::{
-    Command, LineError, PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
-    headers::{check_headers, parse_header, push_header},
+    Command, PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
     words::{
         check, check_id, check_message, check_topic, next_word, no_words, number, push_option, push_words,
         take_id, take_number, take_topic, take_word,
     },
 };
-use crate::line::MAX_BATCH_RECORDS;
+use crate::line::{
+    MAX_BATCH_RECORDS,
+    error::LineError,
+    headers::{check_headers, parse_header, push_header},
+};
 
 /// A `PUBLISH` line. The next `body_bytes` bytes of the connection are the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

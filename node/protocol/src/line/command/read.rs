@@ -1,14 +1,16 @@
 //! The `READ` and `HISTORY` commands, which return stored records.
 
 use super::{
-    Command, LineError, USAGE_HISTORY, USAGE_READ,
-    headers::push_encoded_option,
+    Command, USAGE_HISTORY, USAGE_READ,
     words::{
         check, check_key, check_topic, next_word, no_words, number, once, parse_seconds, push_option,
         push_time, push_words, take_key, take_number, take_topic, take_word,
     },
 };
-use crate::line::{Consistency, DEFAULT_READ_RECORDS, MAX_HISTORY_RECORDS, MAX_READ_BYTES, MAX_READ_RECORDS};
+use crate::line::{
+    Consistency, DEFAULT_READ_RECORDS, MAX_HISTORY_RECORDS, MAX_READ_BYTES, MAX_READ_RECORDS,
+    error::LineError, headers::push_encoded_option,
+};
 
 const KEY_START: LineError = LineError::Usage("--key cannot be combined with --since; use --last or --from");
 const TABLE_START: LineError =

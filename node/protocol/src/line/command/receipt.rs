@@ -1,14 +1,13 @@
 //! `RECEIPT`, which asks whether an answer has taken effect. It is no variant of [`super::Command`], because programs match
 //! that type exhaustively.
 
-use super::{
-    LineError,
-    headers::push_encoded_option,
-    words::{
-        check, check_group, check_topic, decoded, next_word, no_words, push_words, take_topic, take_word,
-    },
+use super::words::{
+    check, check_group, check_topic, decoded, next_word, no_words, push_words, take_topic, take_word,
 };
-use crate::work::MAX_RECEIPT_BYTES;
+use crate::{
+    line::{error::LineError, headers::push_encoded_option},
+    work::MAX_RECEIPT_BYTES,
+};
 
 const USAGE: LineError = LineError::Usage("RECEIPT <topic> <group> --receipt <receipt>");
 

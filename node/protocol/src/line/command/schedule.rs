@@ -11,13 +11,10 @@ pub use self::{
     of_queue::QueueScheduleCommand,
     syntax::{check_listed_schedule_name, check_schedule_name},
 };
-use super::{
-    LineError,
-    words::{check, next_word, no_words, number, once, push_option, push_words, take_word},
-};
+use super::words::{check, next_word, no_words, number, once, push_option, push_words, take_word};
 use crate::{
     job::Enqueued,
-    line::{MAX_LISTED, push_fmt},
+    line::{MAX_LISTED, error::LineError, push_fmt},
     schedule::{Schedule, ScheduleDetails, SchedulePage},
 };
 

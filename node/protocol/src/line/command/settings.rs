@@ -2,12 +2,9 @@
 
 use std::{fmt, str::FromStr, sync::LazyLock};
 
-use super::{
-    LineError,
-    headers::push_encoded_option,
-    words::{decoded, millis, number, push_option},
-};
+use super::words::{decoded, millis, number, push_option};
 use crate::{
+    line::{error::LineError, headers::push_encoded_option},
     settings::{
         Field, GroupChanges, GroupPolicy, Kind, OnExhausted, Order, TopicPolicy, Unit, Value, Values,
     },

@@ -1,12 +1,13 @@
 //! `STOP`, with which a member says where it has stopped taking records. It is no variant of [`super::Command`], because
 //! programs match that type exhaustively.
 
-use super::{
-    LineError,
-    headers::push_encoded_option,
-    words::{check, check_group, check_topic, decoded, next_word, once, push_words, take_topic, take_word},
+use super::words::{
+    check, check_group, check_topic, decoded, next_word, once, push_words, take_topic, take_word,
 };
-use crate::work::MAX_RECEIPT_BYTES;
+use crate::{
+    line::{error::LineError, headers::push_encoded_option},
+    work::MAX_RECEIPT_BYTES,
+};
 
 const USAGE: LineError = LineError::Usage("STOP <topic> <group> [--after <receipt>] [--detach]");
 

@@ -1,17 +1,19 @@
 //! The `SUBSCRIBE` command. It delivers the stored records, starting at a chosen position, and then each new record as
 //! soon as it is committed. A subscriber may also join a consumer group, whose members share the records.
 
+pub(super) mod keys;
+
 use std::time::Duration;
 
 use super::{
-    Keys, LineError, USAGE_SUBSCRIBE,
+    Keys, USAGE_SUBSCRIBE,
     words::{
         check_group, check_pattern, decoded, next_word, once, parse_seconds, push_option, push_time,
         push_words, take_group, take_millis, take_number, take_word,
     },
 };
 use crate::{
-    line::{MAX_IN_FLIGHT, MAX_ORDER_MS},
+    line::{MAX_IN_FLIGHT, MAX_ORDER_MS, error::LineError},
     pattern::Pattern,
     work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
 };

@@ -1,8 +1,7 @@
 //! The `TOPIC` and `CANCEL` commands, which change a topic.
 
 use super::{
-    LineError, USAGE_CANCEL, USAGE_TOPIC,
-    headers::push_encoded_option,
+    USAGE_CANCEL, USAGE_TOPIC,
     settings::{TOPIC_USAGE, parse_value, push_values},
     words::{
         check, check_id, check_key, check_topic, next_word, no_words, once, push_option, push_words, take_id,
@@ -10,6 +9,7 @@ use super::{
     },
 };
 use crate::{
+    line::{error::LineError, headers::push_encoded_option},
     pattern::Pattern,
     settings::{TopicPolicy, Values},
     topic_op::TopicAction,

@@ -1,9 +1,8 @@
 //! Splits a command line into words and checks topics, ids, numbers and times.
 
-use super::{LineError, headers::decode};
 use crate::{
     group_op::MAX_GROUP_BYTES,
-    line::{Seconds, push_fmt},
+    line::{Seconds, error::LineError, headers::decode, push_fmt},
     pattern::Pattern,
     quantity::rounded_up,
     record::{LARGEST_BODY_BYTES, MAX_ID_BYTES, MAX_KEY_BYTES, MAX_TOPIC_BYTES},

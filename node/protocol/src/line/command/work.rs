@@ -1,6 +1,7 @@
 //! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
 
 mod job_requests;
+mod job_words;
 mod job_writes;
 mod jobs;
 mod steps;
@@ -9,13 +10,13 @@ use std::ops::Range;
 
 pub use self::{
     job_requests::{Crashed, JobReply, JobRequest},
-    job_writes::{DoneCommand, FailCommand, JobWrite, check_name},
+    job_words::check_name,
+    job_writes::{DoneCommand, FailCommand, JobWrite},
     jobs::{GroupName, JobsCommand},
     steps::{StepCommand, StepRequest},
 };
 use super::{
-    LineError, SubscribeStart,
-    headers::{decode_bytes, push_encoded_option},
+    SubscribeStart,
     publish::check_batch,
     settings::{GROUP_USAGE, parse_value, push_values},
     words::{
@@ -25,7 +26,11 @@ use super::{
 };
 use crate::{
     jobs::DeferScope,
-    line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT},
+    line::{
+        DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT,
+        error::LineError,
+        headers::{decode_bytes, push_encoded_option},
+    },
     pattern::Pattern,
     settings::{Field, GroupPolicy, Values},
     work::{

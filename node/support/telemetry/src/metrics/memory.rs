@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Page, process::number_after};
+use super::{Page, proc_file::number_after};
 
 /// A limit of memory, and its use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

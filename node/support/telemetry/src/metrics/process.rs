@@ -5,7 +5,7 @@ use std::fs;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::{Kind, Page};
+use super::{Kind, Page, proc_file::number_after};
 
 /// The unit of times in `/proc`, `USER_HZ`. It does not depend on the kernel's timer frequency.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -83,12 +83,6 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
             page.single(Kind::Gauge, name, help, value);
         }
     }
-}
-
-/// Returns the number in the line that starts with `key`.
-pub(super) fn number_after<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
-    rest.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]

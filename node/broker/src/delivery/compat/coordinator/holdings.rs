@@ -5,7 +5,8 @@ use std::time::Duration;
 use wiber_protocol::group_report::{GroupMember, OffsetRange, PendingRecords};
 use wiber_state::GroupState;
 
-use super::{Coordinator, History, MemberId};
+use super::{Coordinator, History};
+use crate::delivery::compat::ids::MemberId;
 
 impl Coordinator {
     /// Returns the history for the group's next coordinator.

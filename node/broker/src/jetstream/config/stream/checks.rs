@@ -8,10 +8,9 @@ use super::{CLOCK, Retention, StreamConfig};
 use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, SECOND, SHORTEST_TIME, is_name, overlap, pattern,
-        refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown,
+        refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown, transform::Transform,
     },
     error::{ApiError, require, require_with},
-    transform::Transform,
 };
 
 const INVALID: (u16, u16) = (500, 10052);

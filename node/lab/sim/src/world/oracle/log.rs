@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 use wiber_storage::StoredEntry;
 
-use super::{Oracle, Shown, topics::Topics};
+use super::{Oracle, Shown, stored::Stored, topics::Topics};
 use crate::{count::Count, topic_names::TOPICS_WITH_GAPS, world::World};
 
 /// Maximum number of bytes in one read from a node's log.
@@ -32,26 +32,6 @@ pub struct Cursor {
     /// The entry after which the node's state was last compared.
     compared: u64,
     has_compared_ids: bool,
-}
-
-/// A record in the oracle's log: its `RECORD` line, and properties that are not in this line.
-pub(super) struct Stored {
-    pub(super) line: RecordDetails,
-    pub(super) body: Bytes,
-    pub(super) binary_safe: bool,
-    /// The replicated clock when the record got its offset.
-    pub(super) clock_ms: u64,
-}
-
-impl Stored {
-    pub(super) fn key(&self) -> Option<&str> {
-        self.line.key.as_deref()
-    }
-
-    /// Returns whether this is a later record with the key of `old`.
-    pub(super) fn replaces(&self, old: &Self) -> bool {
-        self.line.offset > old.line.offset && self.key().is_some() && self.key() == old.key()
-    }
 }
 
 /// The oracle's log. It contains every entry that any node has committed, also those that retention deleted.

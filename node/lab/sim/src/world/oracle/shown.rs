@@ -1,8 +1,9 @@
 //! Parses the records that clients receive: `RECORD` lines, and the lines with nine fields that answer `SUB` and
 //! `HISTORY`.
 
-use super::log::Stored;
 use wiber_protocol::line::{RecordLine, RecordLineError, RecordView};
+
+use super::stored::Stored;
 
 /// A record that a client received, with its topic and its offset.
 #[derive(Clone, Debug)]

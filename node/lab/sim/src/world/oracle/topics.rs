@@ -11,7 +11,7 @@ use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 pub use self::reads::{Page, Query};
 pub(super) use self::requests::Requests;
-use super::log::Stored;
+use super::stored::Stored;
 use crate::{count::Count, world::World};
 
 /// A topic after one log entry.

@@ -2,13 +2,16 @@
 
 use super::{
     super::{
-        LineError, check_name,
-        headers::check_headers,
+        check_name,
         words::{check, check_topic, decoded, next_word, number, push_option, push_words},
     },
     syntax::{NO_LIMIT, USAGE_SET, check_schedule_name},
 };
-use crate::{job::HEADER_JOB_NAME, line::MAX_LISTED, schedule::Schedule};
+use crate::{
+    job::HEADER_JOB_NAME,
+    line::{MAX_LISTED, error::LineError, headers::check_headers},
+    schedule::Schedule,
+};
 
 const USAGE: LineError = LineError::Usage(
     "SCHEDULE <name> --queue <queue> (--delete | --pause | --resume | --run [--token <n>] | (--cron <expression> [--zone <zone>] | --every <ms>) [--text <text>] [--key <key>] [--header <key>=<value>]... [--overlap allow|skip] [--job-name <name>] [--declared])",

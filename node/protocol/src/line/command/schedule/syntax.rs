@@ -1,14 +1,14 @@
 //! The names of schedules, and the options that describe a schedule in a command line.
 
-use super::super::{
-    LineError,
-    headers::{check_headers, parse_header, push_encoded_option, push_header},
-    words::{
-        check, check_id, check_key, check_topic, decoded, next_word, number, once, push_option, take_word,
-    },
+use super::super::words::{
+    check, check_id, check_key, check_topic, decoded, next_word, number, once, push_option, take_word,
 };
-use crate::schedule::{
-    EVERY_MS, MAX_NAME_BYTES, MAX_TEXT_BYTES, Overlap, Schedule, Times, UTC, qualified_names,
+use crate::{
+    line::{
+        error::LineError,
+        headers::{check_headers, parse_header, push_encoded_option, push_header},
+    },
+    schedule::{EVERY_MS, MAX_NAME_BYTES, MAX_TEXT_BYTES, Overlap, Schedule, Times, UTC, qualified_names},
 };
 
 /// Maximum length of a cron expression and of a zone's name. Listing every value of every field takes about half of it.

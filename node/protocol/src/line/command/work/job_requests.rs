@@ -3,15 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    super::{
-        headers::{push_encoded, push_encoded_option},
-        words::{
-            check, check_id, check_key, check_topic, decoded, next_word, number, push_option, push_words,
-            take_topic, take_word,
-        },
+    super::words::{
+        check, check_id, check_key, check_topic, decoded, next_word, number, push_option, push_words,
+        take_topic, take_word,
     },
     LineError, Options,
-    job_writes::{BAD_UNIQUE, check_name, push_text},
+    job_words::{BAD_LIMIT, BAD_STATE, BAD_UNIQUE, check_name, push_text},
     jobs::{BAD_FIND, push_given},
     steps::StepRequest,
 };
@@ -21,7 +18,11 @@ use crate::{
         MAX_WORKER_SCHEDULES, Steered, Steering, StepPage, Stepped, WorkerInfo, WorkerList, WorkerTerms,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
-    line::{RecordDetails, push_fmt},
+    line::{
+        RecordDetails,
+        headers::{push_encoded, push_encoded_option},
+        push_fmt,
+    },
 };
 
 const USAGE_FORMAT: LineError = LineError::Usage("FORMAT");
@@ -40,10 +41,6 @@ const USAGE_SEARCH: LineError = LineError::Usage(
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
 const USAGE_CRASHED: LineError = LineError::Usage("CRASHED <queue> [--reported <ticket>]");
-pub(super) const BAD_STATE: LineError = LineError::Usage(
-    "the state of a job is delayed, waiting, running, retrying, sleeping, dead, done, cancelled or lost",
-);
-pub(super) const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 1 to 1000 jobs");
 const BAD_NEXT: LineError =
     LineError::Usage("next is the value that the previous answer had under this name");
 

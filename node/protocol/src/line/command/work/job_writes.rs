@@ -3,16 +3,17 @@
 use super::{
     super::{
         PublishCommand, PublishError, USAGE_PUBLISH,
-        headers::{decode_bytes, push_encoded_option},
         publish::{check_batch, with_body},
         words::{check, check_topic, decoded, next_word, push_option, push_words, take_topic, take_word},
     },
     BAD_ERROR, LineError, Options,
+    job_words::{BAD_UNIQUE, push_text},
     jobs::push_given,
     steps::{StepCommand, USAGE_STEP},
 };
 use crate::{
     job::{JobOptions, MAX_NAME_BYTES, MAX_PRIORITY, OnDuplicate, kept_error},
+    line::headers::{decode_bytes, push_encoded_option},
     settings::GroupChanges,
     work::{MAX_DELAY_MS, MAX_ERROR_BYTES, stored_error},
     work_op::Verdict,
@@ -27,10 +28,6 @@ const USAGE_DONE: LineError = LineError::Usage(
 const USAGE_FAIL: LineError = LineError::Usage(
     "FAIL <queue> --receipt <receipt> --error <text> [--kind <kind>] [--join <name>] [--delay <ms> | --reject]",
 );
-const BAD_NAME: LineError = LineError::Usage(
-    "a name, a version, a kind and a content type have 1 to 256 bytes and no control characters",
-);
-pub(super) const BAD_UNIQUE: LineError = LineError::Usage("a unique name has 1 to 256 bytes");
 const BAD_PRIORITY: LineError = LineError::Usage("a priority is a whole number from -2 to 2");
 const BAD_ON_DUPLICATE: LineError = LineError::Usage("on_duplicate is keep or replace");
 const NEEDS_UNIQUE: LineError = LineError::Usage("on_duplicate needs a unique name");
@@ -81,20 +78,6 @@ pub struct FailCommand {
     pub delay_ms: Option<u64>,
     /// Whether the job is dead without further attempts.
     pub rejects: bool,
-}
-
-/// Checks the name of a job or a worker, a version, the kind of an error, or a content type.
-pub fn check_name(name: &str) -> Result<(), LineError> {
-    check(
-        (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control),
-        BAD_NAME,
-    )
-}
-
-pub(super) fn push_text(out: &mut Vec<u8>, name: &str, text: Option<&str>) {
-    if let Some(text) = text {
-        push_encoded_option(out, name, text);
-    }
 }
 
 impl JobOptions {

@@ -3,7 +3,6 @@
 
 use super::{
     super::{
-        headers::push_encoded_option,
         settings::push_values,
         words::{
             NATS_CONSUMER, check, check_group, check_id, check_key, check_topic, decoded, next_word,
@@ -18,7 +17,7 @@ use crate::{
         MAX_NAMED_JOBS, QueueChanges,
     },
     lanes::LISTED_LANES,
-    line::MAX_LISTED,
+    line::{MAX_LISTED, headers::push_encoded_option},
     pattern::Pattern,
     progress::Harm,
     settings::{LaneChanges, LanePolicy, TopicChanges},

@@ -2,13 +2,11 @@
 
 use super::{
     super::{
-        headers::{decode_bytes, push_encoded_bytes, push_encoded_option},
         publish::check_batch,
         words::{check, check_id, check_topic, decoded, push_option, push_words, take_word},
     },
     LineError, Options,
-    job_requests::{BAD_LIMIT, BAD_STATE},
-    job_writes::{check_name, push_text},
+    job_words::{BAD_LIMIT, BAD_STATE, check_name, push_text},
     jobs::push_given,
 };
 use crate::{
@@ -18,6 +16,7 @@ use crate::{
     },
     job_op::{Piece, StepAction},
     jobs::MAX_LISTED_JOBS,
+    line::headers::{decode_bytes, push_encoded_bytes, push_encoded_option},
 };
 
 pub(super) const USAGE_STEP: LineError = LineError::Usage(

@@ -1,11 +1,8 @@
 //! Message headers in a command line. A header is the word `key=value`. In the value, `%` and two hexadecimal digits
 //! stand for a byte that is not allowed in a word.
 
-use super::LineError;
-use crate::{
-    line::push_fmt,
-    record::{MAX_HEADER_KEY_BYTES, MAX_HEADERS, MAX_HEADERS_BYTES},
-};
+use super::{error::LineError, push_fmt};
+use crate::record::{MAX_HEADER_KEY_BYTES, MAX_HEADERS, MAX_HEADERS_BYTES};
 
 const BAD_HEADER: LineError = LineError::Usage(
     "a header is key=value: the key has 1 to 64 characters of A-Z a-z 0-9 . _ -, the value is UTF-8 with %20 for a space and %25 for %",

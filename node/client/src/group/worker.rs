@@ -2,6 +2,7 @@
 
 mod attempt;
 mod finish;
+mod finish_failure;
 mod handler;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -15,14 +16,14 @@ use wiber_protocol::{
 };
 
 pub use self::handler::{JobError, JobResults};
-use super::{Group, GroupSetup, WorkError, millis};
+use super::{
+    holding::HoldState,
+    member::WorkerTerms,
+    pulse::{Moment, PauseMeter},
+    work::{Group, GroupSetup, WorkError, millis},
+};
 use crate::{
-    Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
-    group::{
-        holding::HoldState,
-        member::WorkerTerms,
-        pulse::{Moment, PauseMeter},
-    },
+    Detailed, GroupChanges, GroupOptions, MemberEvent, QueueHandle, RecordDetails, SubscribeStart, WorkerInfo,
 };
 
 /// How long a job may run by default: one hour.
@@ -97,7 +98,7 @@ impl Group {
 }
 
 impl Worker {
-    pub(super) fn of_queue(self, changes: QueueChanges, by: Option<Declarer>) -> Self {
+    fn of_queue(self, changes: QueueChanges, by: Option<Declarer>) -> Self {
         Self {
             queue: Some((changes, by)),
             ..self
@@ -280,5 +281,14 @@ impl Worker {
 
     fn problem(&self, text: String) {
         (self.report)(WorkerEvent::Problem(text));
+    }
+}
+
+impl QueueHandle {
+    /// Returns a worker that declares the queue and runs one job at a time.
+    pub fn worker(&self) -> Worker {
+        self.group
+            .worker()
+            .of_queue(QueueChanges::clone(&self.changes), self.by)
     }
 }

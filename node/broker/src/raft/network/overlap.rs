@@ -10,9 +10,9 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
-use super::{
+use super::{Peer, PeerCheck, Rpc};
+use crate::raft::{
     convert,
-    network::{Peer, PeerCheck, Rpc},
     types::{LogId, TypeConfig},
 };
 

@@ -1,17 +1,17 @@
 //! Schedules: a stored message with `Nats-Schedule` makes the leader publish a copy to another subject of its stream.
 
-use crate::{
-    cron::{self, Cron, Dialect},
-    rights::{Rights, SubjectUse, TopicRight},
-};
 use wiber_protocol::{record::Record, stream_op::Rollup};
 
-use super::{
-    config::pattern,
-    error::{ApiError, require},
-    headers,
-    target::{Draft, Target, parse_ttl},
-    times::{Time, parse_duration, time_text},
+use super::{Draft, Target, parse_ttl};
+use crate::{
+    cron::{self, Cron, Dialect},
+    jetstream::{
+        config::pattern,
+        error::{ApiError, require},
+        headers,
+        times::{Time, parse_duration, time_text},
+    },
+    rights::{Rights, SubjectUse, TopicRight},
 };
 
 const SECOND_US: i64 = 1_000_000;

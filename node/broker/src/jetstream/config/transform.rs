@@ -1,11 +1,11 @@
 //! Implements the subject transforms of NATS, which rewrite a subject by a template. For example, a transform maps
 //! `orders.*.>` to `shard.{{partition(4,1)}}.{{wildcard(1)}}.>`. This module does no I/O.
 
-use crate::platform::runtime;
 use rand::RngExt as _;
 use wiber_protocol::pattern::Pattern;
 
-use super::config::pattern;
+use super::pattern;
+use crate::platform::runtime;
 
 /// Maximum number of dot-separated parts in a destination. This bounds the length of the transformed subject, because
 /// each part can copy a part of the incoming subject.

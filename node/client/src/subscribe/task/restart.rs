@@ -2,13 +2,13 @@
 
 use wiber_protocol::line::{OriginLine, SubscribeStart};
 
-use super::{
-    SubscriptionEvent,
-    order::Order,
-    position::Position,
-    task::{Disconnect, SubscriptionTask},
+use super::{Disconnect, SubscriptionTask};
+use crate::{
+    Detailed, Restart,
+    connection_error::ConnectionError,
+    subscribe::{SubscriptionEvent, order::Order, position::Position},
+    wire::Wire,
 };
-use crate::{Detailed, Restart, connection_error::ConnectionError, wire::Wire};
 
 /// A restart that is told as soon as a node has named the new position.
 pub(super) struct PendingRestart {

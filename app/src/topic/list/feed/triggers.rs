@@ -2,11 +2,11 @@
 
 use leptos::prelude::*;
 
-use super::{
-    feed::{Feed, Tail},
-    request::Request,
+use super::{Feed, Tail};
+use crate::{
+    reactive::memo,
+    topic::{list::request::Request, place::Place},
 };
-use crate::{reactive::memo, topic::place::Place};
 
 /// The least time between two looks for deleted messages within the window, in seconds.
 const RECHECK_S: u32 = 2;

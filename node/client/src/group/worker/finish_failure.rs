@@ -5,8 +5,7 @@ use wiber_protocol::{
     record::MAX_BODY_BYTES,
 };
 
-use super::WorkError;
-use crate::{PublishError, Refusal};
+use crate::{PublishError, Refusal, group::work::WorkError};
 
 /// Why a finish has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]

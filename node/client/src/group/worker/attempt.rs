@@ -15,12 +15,10 @@ use wiber_protocol::{
 use super::{
     Worker, WorkerEvent,
     finish::Finish,
+    finish_failure::FinishFailure,
     handler::{JobError, JobResults, Then},
 };
-use crate::{
-    JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pulse::Moment,
-    group::work::obstacle::FinishFailure,
-};
+use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pulse::Moment};
 
 /// The pause before an answer that was not stored is sent again.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);

@@ -3,8 +3,11 @@
 use wiber_protocol::line::Keys;
 use wiber_state::{Committed, Filter, Query, Selection, Start};
 
-use super::{PAGE_BYTES, TopicCursor};
-use crate::{read::fetch::FetchError, replica::Replica};
+use super::TopicCursor;
+use crate::{
+    read::{fetch::FetchError, render::PAGE_BYTES},
+    replica::Replica,
+};
 
 /// Maximum number of records that are selected at once; the selection takes 128 KiB. A larger table is selected in
 /// steps. If a key is overwritten before its step runs, the table omits that key. The client then gets the new value

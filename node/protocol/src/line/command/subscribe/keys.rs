@@ -1,12 +1,15 @@
 //! `SUBSCRIBE` with `--key` or `--keys`, which delivers only some records of a topic. [`SubscribeCommand`] has no field for
 //! this, because programs build it with struct literals.
 
-use super::{
-    LineError, SubscribeCommand,
-    headers::push_encoded_option,
-    words::{check, check_key, next_word},
+use super::SubscribeCommand;
+use crate::{
+    line::{
+        command::words::{check, check_key, next_word},
+        error::LineError,
+        headers::push_encoded_option,
+    },
+    pattern::Pattern,
 };
-use crate::pattern::Pattern;
 
 const BAD_PATTERN: LineError =
     LineError::Usage("in a pattern of keys, > must be the last part; it matches one or more parts");
@@ -55,7 +58,7 @@ impl Keys {
     }
 }
 
-/// A `SUBSCRIBE` command that may be limited to keys. [`super::Command::parse`] refuses one that is.
+/// A `SUBSCRIBE` command that may be limited to keys. [`crate::line::Command::parse`] refuses one that is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySubscribeCommand<'a> {
     pub subscribe: SubscribeCommand<'a>,
@@ -63,7 +66,7 @@ pub struct KeySubscribeCommand<'a> {
 }
 
 impl<'a> KeySubscribeCommand<'a> {
-    /// Parses a line without its end. Returns `None` unless it is a valid `SUBSCRIBE`; [`super::Command::parse`] then has the
+    /// Parses a line without its end. Returns `None` unless it is a valid `SUBSCRIBE`; [`crate::line::Command::parse`] then has the
     /// error.
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let ("SUBSCRIBE", rest) = next_word(str::from_utf8(line).ok()?) else {

@@ -2,8 +2,8 @@
 //!
 //! For a queue in log format 5, the node decides about the result. Elsewhere the result is the last message of the finish.
 
-use super::handler::JobResults;
-use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError, group::work::obstacle::FinishFailure};
+use super::{finish_failure::FinishFailure, handler::JobResults};
+use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError};
 
 pub(super) struct Finish {
     messages: Vec<Publish>,
@@ -49,7 +49,10 @@ impl Finish {
                 || refused.error.refusal() == Some(Refusal::AlreadyStored);
             return is_id_taken.then(|| format!("a message to {}", self.messages.remove(at).topic));
         }
-        let is_final = matches!(FinishFailure::of(error)?, FinishFailure::Hopeless | FinishFailure::AboveLimit);
+        let is_final = matches!(
+            FinishFailure::of(error)?,
+            FinishFailure::Hopeless | FinishFailure::AboveLimit
+        );
         let result = self.result.take_if(|_| is_final)?;
         if result.was_refused {
             return Some("a record for its waiters".to_owned());

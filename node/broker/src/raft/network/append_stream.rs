@@ -8,15 +8,16 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
-use super::{
-    append_window::{AnsweredAppend, AppendWindow},
-    commit_notices::CommitNotices,
-    convert,
-    network::{Peer, PeerCheck, Rpc, failed},
-    overlap,
-    types::TypeConfig,
+use super::{Peer, PeerCheck, Rpc, failed, overlap};
+use crate::{
+    platform::runtime,
+    raft::{
+        append_window::{AnsweredAppend, AppendWindow},
+        commit_notices::CommitNotices,
+        convert,
+        types::TypeConfig,
+    },
 };
-use crate::platform::runtime;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 

@@ -7,10 +7,10 @@
 use wiber_protocol::line::Keys;
 use wiber_state::Committed;
 
-use super::{PAGE_BYTES, TopicCursor};
+use super::TopicCursor;
 use crate::{
     applied::patterns::{PatternWatch, Scope},
-    read::fetch::FetchError,
+    read::{fetch::FetchError, render::PAGE_BYTES},
     replica::Replica,
 };
 

@@ -1,0 +1,32 @@
+//! The phrases for messages and offsets that the parts of a group's page share.
+
+use wiber_api::words::{counted, grouped, list};
+use wiber_protocol::group_report::OffsetRange;
+
+use crate::ui::parts::text_if;
+
+/// A sentence names this many ranges of offsets, and counts the rest.
+const MAX_NAMED_RANGES: usize = 4;
+
+/// Names `count` offsets, which begin with `ranges`: `offsets 1–4, 7 and 12 more`.
+pub(super) fn offsets(ranges: &[OffsetRange], count: u64) -> String {
+    let (mut parts, mut rest) = (Vec::new(), count);
+    for joined in ranges
+        .chunk_by(|a, b| a.last + 1 == b.first)
+        .take(MAX_NAMED_RANGES)
+    {
+        let (first, last) = (joined[0].first, joined[joined.len() - 1].last);
+        rest = rest.saturating_sub(last + 1 - first);
+        parts.push(grouped(first) + &text_if(last > first, format!("–{}", grouped(last))));
+    }
+    parts.extend((rest > 0).then(|| format!("{} more", grouped(rest))));
+    format!(
+        "{} {}",
+        if count == 1 { "offset" } else { "offsets" },
+        list(&parts)
+    )
+}
+
+pub fn messages(count: u64) -> String {
+    counted(count, "message", "messages")
+}

@@ -1,0 +1,31 @@
+//! The queue of the answers to another node.
+
+use tokio::sync::mpsc;
+use wiber_protocol::{
+    event::RpcKind,
+    rpc::{Header, Response},
+};
+
+/// An answer that waits to be sent.
+pub(super) struct Answer {
+    pub request: Header,
+    pub kind: RpcKind,
+    pub response: Response,
+}
+
+/// The queue for the answers of one connection. Clones share the queue.
+#[derive(Clone)]
+pub(super) struct Answers(pub mpsc::Sender<Answer>);
+
+impl Answers {
+    /// Queues the answer to one request, and waits while the queue is full. Returns `None` when the connection is
+    /// over.
+    pub(super) async fn send(&self, request: Header, kind: RpcKind, response: Response) -> Option<()> {
+        let answer = Answer {
+            request,
+            kind,
+            response,
+        };
+        self.0.send(answer).await.ok()
+    }
+}

@@ -1,0 +1,37 @@
+//! What all connections to other nodes know about this node.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use wiber_protocol::{membership::Member, rpc::MaxFormat};
+
+use super::{peer_formats::PeerFormats, shared_identity::SharedIdentity};
+use crate::{
+    agreement::Agreement,
+    clock::{Clock, ClusterClock, Lamport},
+    observe::{counters::Counters, trace::Trace},
+    timings::Timings,
+};
+
+/// The parts of this node that its outgoing connections use.
+pub(crate) struct LocalNode {
+    /// The name and the address under which other nodes know this node.
+    pub member: Member,
+    /// A random number that identifies this process. It reveals two processes with the same Raft id, see
+    /// [`Hello::run`].
+    pub run: u64,
+    /// Set to the reason when another member rejects this process for running on a copy of another running node's data
+    /// folder. This node then stops.
+    pub rejected: watch::Sender<Option<String>>,
+    pub identity: SharedIdentity,
+    /// The newest log format that this node accepts.
+    pub max_format: MaxFormat,
+    pub peer_formats: PeerFormats,
+    pub agreement: Agreement,
+    pub clock: Arc<dyn Clock>,
+    pub cluster_clock: Arc<ClusterClock>,
+    pub lamport: Arc<Lamport>,
+    pub trace: Trace,
+    pub counters: Arc<Counters>,
+    pub timings: &'static Timings,
+}

@@ -1,0 +1,97 @@
+//! The thread that reads the files of a backup again at a bounded pace, in the order that `scrub.rs` gives.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    catalog::{Catalog, Head, Moment, Parts},
+    claim::Changed,
+    follow::Follower,
+    scrub::{is_damaged, is_whole_piece},
+    troubles::Troubles,
+};
+use crate::output::warn;
+
+/// The time between two reads, and the bytes a second. A bucket gets 720 requests a day, for about 1 GB.
+const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
+
+const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
+
+const TURN: Duration = Duration::from_secs(1);
+
+/// A new base is taken after this many failed reads of one file. Each further time needs three times as many, so that a place that
+/// lets no base be read does not fill up with them.
+const FAILED_READS: u32 = 3;
+
+/// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS`].
+const CALM: Duration = Duration::from_hours(24);
+
+impl Follower<'_> {
+    /// Runs until the claim ends. It has its own thread, because a slow download must delay neither a beat nor a piece.
+    pub(super) fn keep_scrubbing(&self) {
+        let store = self.store;
+        let (period, bytes_per_s) = if store.is_metered() {
+            BUCKET_PACE
+        } else {
+            FOLDER_PACE
+        };
+        let is_newest = |base| self.progress.lock().catalog.newest_base() == Some(base);
+        let (mut troubles, mut pause, mut due) = (Troubles::default(), TURN, Instant::now());
+        let mut checksums = None::<(Moment, Vec<u32>)>;
+        let (mut unread, mut failures, mut patience) = (None::<(Moment, String)>, 0, FAILED_READS);
+        let mut last_failure = Instant::now();
+        while self.pause(std::mem::replace(&mut pause, TURN)) {
+            let mut scrub = self.scrub.lock();
+            let (base, list) = (scrub.base, Catalog::base_key(self.cluster_id, scrub.base, None));
+            checksums = checksums.filter(|(of, _)| *of == base);
+            let again = unread.take().filter(|(of, _)| *of == base).map(|(_, key)| key);
+            if again.is_none() {
+                failures = 0;
+            }
+            let next = match checksums {
+                _ if again.is_some() => again,
+                Some(_) => scrub.take_next(Instant::now() < due),
+                None => Some(list.clone()),
+            };
+            drop(scrub);
+            let Some(key) = next.filter(|_| is_newest(base)) else {
+                continue;
+            };
+            let part = key.rsplit('/').next().and_then(|name| name.parse::<usize>().ok());
+            let checked = is_damaged(store, &key, |file| {
+                due = due.max(Instant::now()) + Duration::from_secs(file.len() as u64 / bytes_per_s);
+                if key == list {
+                    serde_json::from_slice::<Parts>(&file).is_ok_and(|parts| {
+                        checksums.get_or_insert_with(|| (base, parts.checksums.clone())).1 == parts.checksums
+                    })
+                } else if key.contains("/log/") {
+                    is_whole_piece(&file)
+                } else {
+                    let expected = part.and_then(|part| checksums.as_ref()?.1.get(part.checked_sub(1)?));
+                    expected.is_none_or(|expected| *expected == crc32c::crc32c(&file))
+                }
+            });
+            if matches!(checked, Ok(true)) && is_newest(base) {
+                let fault = format!("{store}/{key} is damaged");
+                self.scrub.lock().found = Some(Changed::Lost { key, fault });
+                return;
+            }
+            self.progress.lock().note_read(checked.is_ok());
+            troubles.note(&checked.map(drop), "files are read again");
+            pause = period;
+            if troubles.has_any() {
+                if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > CALM {
+                    patience = FAILED_READS;
+                }
+                // A new base does not help if the whole place fails.
+                failures += u32::from(Head::read(store).is_ok());
+                if failures >= patience {
+                    warn(&format!("{store}/{key} cannot be read; taking a new base"));
+                    self.progress.lock().mending.get_or_insert_default();
+                    patience = patience.saturating_mul(FAILED_READS);
+                }
+                pause = period.min(2 * TURN * (failures + 1));
+                unread = Some((base, key));
+            }
+        }
+    }
+}
