@@ -5,6 +5,7 @@
 
 mod check;
 mod form;
+mod letters;
 mod life;
 
 use std::sync::{Arc, LazyLock};
@@ -24,8 +25,15 @@ use super::{
     context::Source,
     key::{Key, Kind},
     parts::{
-        backlog::Backlog, holders::Holders, ledger::Ledger, marks::DeadLetterMarks, nats::NatsState,
-        observers::Observers, pending::PendingJobs, progress::Progress, reports::Report,
+        backlog::Backlog,
+        holders::{Holder, Holders},
+        ledger::Ledger,
+        marks::DeadLetterMarks,
+        nats::NatsState,
+        observers::Observers,
+        pending::PendingJobs,
+        progress::Progress,
+        reports::Report,
     },
     room::Load,
     selector::Selector,
@@ -186,5 +194,11 @@ impl Consumer {
             sleeping: tally.sleeping + tally.woken,
             error_bytes: tally.error_bytes,
         }
+    }
+}
+
+impl Consumer {
+    pub fn members(&self) -> impl Iterator<Item = &Holder> {
+        self.holders.members().map(|(_, member)| member)
     }
 }

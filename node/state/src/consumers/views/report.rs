@@ -52,10 +52,6 @@ impl Consumer {
         self.holders.iter().map(|(_, holder)| holder)
     }
 
-    pub fn members(&self) -> impl Iterator<Item = &Holder> {
-        self.holders.members().map(|(_, member)| member)
-    }
-
     /// Returns the number of workers, which is the number of members. A group without members counts as having one
     /// worker if it had a pull within twice its acknowledgement timeout.
     pub fn workers(&self, now_ms: u64) -> u64 {

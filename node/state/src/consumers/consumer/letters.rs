@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use wiber_protocol::work_op::Letter;
 
-use crate::{
-    Topic, Topics,
-    consumers::{consumer::Consumer, key::Key},
-};
+use super::Consumer;
+use crate::{Topic, Topics, consumers::key::Key};
 
 impl Consumer {
     /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.

@@ -1,0 +1,65 @@
+//! Tells why an open job does not start.
+
+use wiber_protocol::{jobs::JobState, lanes::lane_of};
+
+use crate::{
+    Topics,
+    consumers::{consumer::Consumer, job::PendingPlace, key::Key},
+};
+
+impl Consumer {
+    /// Returns why an open job does not start, as a phrase such as "waits for its next attempt". Returns `None` if
+    /// nothing special blocks the job.
+    pub(crate) fn hindrance(
+        &self,
+        key: &Key,
+        topics: &Topics,
+        offset: u64,
+        now_ms: u64,
+    ) -> Option<&'static str> {
+        let (job, settings) = (
+            self.open_job(key, topics, offset, now_ms)?,
+            &self.definition.settings,
+        );
+        let own_key = self
+            .source(key, topics)
+            .key_of(offset, self.copy_of(offset))
+            .map(AsRef::as_ref);
+        let causes = [
+            (settings.paused, "cannot start, because its queue is paused"),
+            (
+                self.is_halted(now_ms),
+                "cannot start, because its queue is deferred",
+            ),
+            (
+                self.workers(now_ms) == 0,
+                "cannot start, because its queue has no worker",
+            ),
+            (
+                self.has_steps(offset) && self.lacks_worker_for_steps(now_ms),
+                "cannot start, because no worker of its queue knows steps",
+            ),
+            (
+                self.backlog.is_lane_paused(lane_of(own_key, settings.lanes)),
+                "cannot start, because its lane is paused",
+            ),
+            (
+                job.next_attempt_ms > Some(now_ms.cast_signed()),
+                "waits for its next attempt",
+            ),
+            (
+                self.pending().get(&offset).map_or_else(
+                    || own_key.is_some_and(|key| self.backlog.is_locked(key)),
+                    |job| job.place == PendingPlace::Queued,
+                ),
+                "waits for the earlier jobs of its key, because its queue has the order key",
+            ),
+        ];
+        let is_idle = matches!(job.state, JobState::Waiting | JobState::Retrying) && !job.sleeping;
+        let lane = lane_of(own_key, settings.lanes);
+        causes
+            .into_iter()
+            .chain(self.backlog.limits(lane, self.pending(), now_ms))
+            .find_map(|(is_so, cause)| (is_idle && is_so).then_some(cause))
+    }
+}
