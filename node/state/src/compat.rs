@@ -17,9 +17,9 @@ use super::{
     delta::DeltaSum,
     extent::{SegmentTopic, TopicEnd},
     topic::EncodingBaseline,
-    topics::put_topic,
     weight::weight,
 };
+use crate::topics::saving::put_topic;
 
 const EARLIER_MAX_CONSUMERS: usize = 1_000;
 const EARLIER_MAX_STREAMS: usize = 1_000;

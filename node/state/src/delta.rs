@@ -30,9 +30,11 @@ use super::{
     journal::{Changes, Journaled},
     mutant,
     topic::EncodingBaseline,
-    topics::put_topic,
 };
-use crate::jobs::{JobChanges, SavedJobs};
+use crate::{
+    jobs::{JobChanges, SavedJobs},
+    topics::saving::put_topic,
+};
 
 const WITH_JOBS: u8 = 5;
 const WITH_CONSUMERS: u8 = 2;

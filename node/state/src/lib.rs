@@ -71,12 +71,12 @@ pub use command::Command;
 pub use committed::{Committed, Directory, Outline, Piece, Pieces, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
-    AdvisoryKind, Attempts, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind,
-    MAX_CONSUMERS, MAX_MEMBERS, Plan, Selector, ProgressFigures, ChoiceLimits, dead_letter_topic,
+    AdvisoryKind, Attempts, ChoiceLimits, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder,
+    Key, Kind, MAX_CONSUMERS, MAX_MEMBERS, Plan, ProgressFigures, Selector, dead_letter_topic,
 };
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::{Delta, SumPurpose};
-pub use export::{Address, RestoreIo, Export, ExportError, Exported, OmittedQueueLinks};
+pub use export::{Address, Export, ExportError, Exported, OmittedQueueLinks, RestoreIo};
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
@@ -89,11 +89,11 @@ pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use people::People;
 pub use read::{
     find::FoundEntries,
-    jobs::{SearchCandidate, JobData, JobView, QueueTotals, SearchPosition, SearchStep},
+    jobs::{JobData, JobView, QueueTotals, SearchCandidate, SearchPosition, SearchStep},
     listing::Rate,
     matching::{MAX_CANDIDATES, Matched, Matching},
     selection::{Query, Selection, Start, selection_steps},
-    survey::{UsageSurvey, Usage},
+    survey::{Usage, UsageSurvey},
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
@@ -101,16 +101,18 @@ pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, Scheduled, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
-    Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, StreamEvent, Stream,
-    StreamCopy, Streams,
+    Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, Stream, StreamCopy,
+    StreamEvent, Streams,
 };
 pub use sweeps::Sweeps;
 pub use table::{DeliveryTerms, Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
-pub use topics::{DELETED_TOPIC_MS, Topics, Totals, is_hidden};
+pub use topics::{DELETED_TOPIC_MS, Topics, is_hidden};
 pub use upkeep::UpkeepState;
 
 use now::{Format, Now};
+
+pub use crate::topics::Totals;
 
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

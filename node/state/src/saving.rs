@@ -9,13 +9,13 @@ use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
     Remembered, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps,
     Topics, UpkeepState,
-    delta::{SumPurpose, DeltaSum},
+    delta::{DeltaSum, SumPurpose},
     index::GrowingSegment,
     jobs::Jobs,
     mutant::{self, Mutant},
     now::Format,
     topic::EncodingBaseline,
-    topics::put_topic,
+    topics::saving::put_topic,
 };
 
 /// An index segment is also sealed after this many changes, so that sealing takes only milliseconds.

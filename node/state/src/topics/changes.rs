@@ -1,0 +1,175 @@
+//! Changes topics, and notes which records they have lost.
+
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+
+use wiber_protocol::{settings::TopicPolicy, topic_op::CONVERSATION_PREFIX};
+
+use super::{Topics, summary::SummaryRow};
+use crate::{
+    Table, Topic,
+    now::Now,
+    topic::{Cause, Purge, WorkBudget},
+};
+
+impl Topics {
+    /// Changes a topic. An unknown topic is created first, with this `created_index`.
+    pub(crate) fn edit<T>(
+        &mut self,
+        name: &Arc<str>,
+        created_index: u64,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
+        self.edit_for(Cause::Settings, name, created_index, change)
+    }
+
+    /// Runs `change` on a known topic. The records that it deletes count as cancelled.
+    pub(crate) fn cancel<T>(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic) -> T) -> T {
+        self.edit_for(Cause::Purge, name, 0, change)
+    }
+
+    /// Runs `change` on a known topic. The records that it deletes count as consumed. Returns the offsets that were
+    /// deleted from the topic's middle.
+    pub(crate) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
+        let dropped = self.edit_for(Cause::Consumption, name, 0, |topic| {
+            change(topic);
+            topic.take_dropped()
+        });
+        self.consumed.push((name.clone(), dropped.clone()));
+        dropped
+    }
+
+    fn edit_for<T>(
+        &mut self,
+        cause: Cause,
+        name: &Arc<str>,
+        created_index: u64,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
+        let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
+            let topic = Topic::new(created_index);
+            self.summary
+                .update(name, SummaryRow::default(), SummaryRow::of(name, &topic));
+            Box::new(topic)
+        });
+        if !std::mem::replace(&mut topic.is_changed, true) {
+            self.changed.push(name.clone());
+        }
+        let (start, deleted) = (topic.log_start_offset, topic.deleted());
+        let (result, dropped) = self.summary.edit(name, topic, |topic| {
+            let oldest = topic.oldest_of_spans();
+            let result = change(topic);
+            let (dropped, displaced) = (topic.take_dropped(), topic.take_displaced());
+            let removed = topic.deleted().saturating_sub(deleted);
+            if self.notes_causes && removed > 0 {
+                topic.note_deletion(cause, [removed, displaced], start, !dropped.is_empty());
+                topic.follow_oldest(oldest);
+            }
+            (result, dropped)
+        });
+        let is_reviewed = if self.notes_causes {
+            cause != Cause::Consumption
+        } else {
+            topic.settings().is_some()
+        };
+        if (topic.log_start_offset > start || !dropped.is_empty()) && is_reviewed {
+            self.losses.entry(name.clone()).or_default().extend(dropped);
+        }
+        result
+    }
+
+    /// Runs `change` on a topic that is about to be written to. Creates the topic first if it is unknown or deleted.
+    pub(crate) fn open<T>(&mut self, name: &Arc<str>, now: Now, change: impl FnOnce(&mut Topic) -> T) -> T {
+        // In log format 1, a topic's offsets never restart, so `created_index` is not needed. That format has no topic
+        // settings either.
+        let is_format_2 = now.format.at_least(2);
+        self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
+            topic.undelete();
+            // Exempt a conversation's topic from the cluster's `retention`. Giving it default settings is enough,
+            // because `retention` skips every topic that has settings.
+            if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
+                topic.configure(TopicPolicy::default());
+            }
+            change(topic)
+        })
+    }
+
+    /// Returns a topic, unless its settings forbid deleting records.
+    pub(crate) fn deletable(&self, name: &str) -> Option<&Topic> {
+        self.get(name).filter(|topic| !topic.bounds().deny_delete)
+    }
+
+    /// Continues a purge of the topic `name` with [`Topic::purge_some`]. Returns whether the purge is complete.
+    pub(crate) fn purge_some(
+        &mut self,
+        name: &Arc<str>,
+        purge: &mut Purge,
+        work: (&mut WorkBudget, u64),
+    ) -> bool {
+        let mut garbage = Vec::new();
+        let is_complete = self.cancel(name, |topic| topic.purge_some(purge, work, &mut garbage));
+        self.garbage.append(&mut garbage);
+        is_complete
+    }
+
+    pub(crate) fn delete(&mut self, name: &Arc<str>, clock_ms: u64) {
+        if self.existing(name).is_some() {
+            let table = self.cancel(name, |topic| topic.delete(clock_ms));
+            self.garbage.extend(table);
+        }
+    }
+
+    /// Extends a topic's lane index up to the offset `end`. `parts` is the number of key parts in a lane's name. With 0
+    /// parts, no index is needed.
+    pub(crate) fn index_lanes(&mut self, name: &str, parts: u64, end: u64) {
+        if let Some(table) = self
+            .by_name
+            .get_mut(name)
+            .filter(|_| parts > 0)
+            .and_then(|topic| topic.table_mut())
+        {
+            table.index_lanes(parts, end);
+        }
+    }
+
+    /// Removes the indexes of lanes that no consumer of a topic needs.
+    pub(crate) fn drop_lanes(&mut self, name: &str, is_needed: impl Fn(u64) -> bool) {
+        let table = self.by_name.get_mut(name).and_then(|topic| topic.table_mut());
+        self.garbage
+            .extend(table.and_then(|table| table.drop_lanes(is_needed)));
+    }
+
+    /// Takes the discarded tables of purged topics. The caller must drop them outside the state's lock, because freeing
+    /// millions of rows takes seconds.
+    pub fn take_garbage(&mut self) -> Vec<Table> {
+        std::mem::take(&mut self.garbage)
+    }
+
+    pub(crate) fn has_losses(&self) -> bool {
+        !self.losses.is_empty()
+    }
+
+    pub(crate) fn take_losses(&mut self) -> BTreeMap<Arc<str>, Vec<u64>> {
+        std::mem::take(&mut self.losses)
+    }
+
+    /// Runs `change` on the topics from the name `first` on. Stops when `change` returns false, and returns that
+    /// topic's name.
+    ///
+    /// The topics are not marked for saving. So use this only for a change that is made again when a [`super::Delta`]
+    /// is loaded.
+    pub(crate) fn edit_from(
+        &mut self,
+        first: &str,
+        mut change: impl FnMut(&mut Topic) -> bool,
+    ) -> Option<Arc<str>> {
+        let topics = self
+            .by_name
+            .range_mut::<str, _>((Bound::Included(first), Bound::Unbounded));
+        for (name, topic) in topics {
+            if !self.summary.edit(name, topic, &mut change) {
+                return Some(name.clone());
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds and deletes what is due next: expired records, done records, old results and deleted topics.
+
+use std::sync::Arc;
+
+use super::{DELETED_TOPIC_MS, Topics, summary::SummaryRow};
+use crate::{Table, Topic};
+
+impl Topics {
+    /// Returns `(due time, topic)` for the done record that is due for deletion next.
+    pub fn next_done(&self) -> Option<(u64, &Arc<str>)> {
+        self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
+    }
+
+    /// Returns `(time when stored, topic)` for the oldest job result in any `results.<queue>` topic.
+    pub(crate) fn oldest_result(&self) -> Option<(u64, &Arc<str>)> {
+        self.summary
+            .results
+            .first()
+            .map(|(stored_ms, name)| (*stored_ms, name))
+    }
+
+    pub(crate) fn remove_oldest_result(&mut self, name: &Arc<str>) {
+        if let Some(offset) = self
+            .table(name)
+            .and_then(Table::oldest_result)
+            .map(|row| row.offset)
+        {
+            self.edit(name, 0, |topic| topic.remove(offset));
+        }
+    }
+
+    /// Makes all done records due for deletion now, regardless of `keep_done_ms`.
+    pub(crate) fn hurry(&mut self) {
+        for (_, name) in self.summary.done.clone() {
+            self.edit(&name, 0, Topic::hurry);
+        }
+    }
+
+    /// Returns a topic with records that will expire by cluster time.
+    pub(crate) fn any_aging(&self) -> Option<&Arc<str>> {
+        self.summary.aged.first().map(|(_, name)| name)
+    }
+
+    fn next_due(&self, downtime_ms: u64) -> Option<(u64, &Arc<str>)> {
+        let sets = [(&self.summary.due, 0), (&self.summary.aged, downtime_ms)];
+        sets.into_iter()
+            .filter_map(|(set, ahead_ms)| set.first().map(|(ms, name)| (ms.saturating_sub(ahead_ms), name)))
+            .min()
+    }
+
+    /// Returns the time of the replicated clock at which the next record expires or a deleted topic is forgotten.
+    pub(crate) fn due_ms(&self, downtime_ms: u64) -> Option<u64> {
+        let forgotten = self
+            .summary
+            .deleted
+            .first()
+            .map(|(ms, _)| ms.saturating_add(DELETED_TOPIC_MS));
+        forgotten
+            .into_iter()
+            .chain(self.next_due(downtime_ms).map(|(ms, _)| ms))
+            .chain(self.next_done().map(|(ms, _)| ms))
+            .min()
+    }
+
+    /// Deletes the next records that have expired by `clock_ms`. Returns `(topic, key)`. `key` is set if the expiry may
+    /// call for a NATS delete marker for that key.
+    pub(crate) fn expire_next(
+        &mut self,
+        clock_ms: u64,
+        downtime_ms: u64,
+        in_steps: bool,
+    ) -> Option<(Arc<str>, Option<Arc<str>>)> {
+        let name = self
+            .next_due(downtime_ms)
+            .filter(|(due_ms, _)| *due_ms <= clock_ms)?
+            .1
+            .clone();
+        let row = self.edit(&name, 0, |topic| topic.expire_next(in_steps));
+        Some((name, row))
+    }
+
+    /// Forgets the topic that was deleted longest ago, and returns its name. Does so only after `DELETED_TOPIC_MS`, or
+    /// if more than `limit` deleted topics are remembered.
+    pub(crate) fn forget_next(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
+        let deleted = &self.summary.deleted;
+        let (deleted_ms, name) = deleted.first()?;
+        if clock_ms - deleted_ms < DELETED_TOPIC_MS && deleted.len() as u64 <= limit {
+            return None;
+        }
+        let (name, topic) = self.by_name.remove_entry(name)?;
+        self.summary
+            .update(&name, SummaryRow::of(&name, &topic), SummaryRow::default());
+        self.changed.push(name.clone());
+        Some(name)
+    }
+}

@@ -1,0 +1,50 @@
+//! Encodes the topics that have changed, for the file of an index segment.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use wiber_protocol::codec::put_bytes;
+
+use super::Topics;
+use crate::{Topic, topic::EncodingBaseline};
+
+/// Writes the changes to a topic. `None` stands for a deleted topic that was forgotten.
+pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, since: EncodingBaseline) {
+    put_bytes(out, name.as_bytes());
+    out.put_u8(u8::from(topic.is_some()));
+    if let Some(topic) = topic {
+        topic.put(out, since);
+    }
+}
+
+impl Topics {
+    /// Returns the number of topics that changed in the growing segment.
+    pub(crate) fn changed(&self) -> usize {
+        self.changed.len()
+    }
+
+    /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
+    /// the segment's table of runs. `rounded_ms` is set only in log format 1, where it is the replicated clock's time
+    /// to pass to [`Topic::round_age`].
+    pub(crate) fn seal(
+        &mut self,
+        since: EncodingBaseline,
+        rounded_ms: Option<u64>,
+    ) -> (Bytes, Vec<(u32, u64)>) {
+        let mut changed = std::mem::take(&mut self.changed);
+        changed.sort_unstable();
+        changed.dedup();
+        let (mut out, mut rows) = (BytesMut::new(), Vec::new());
+        for name in changed {
+            let Some(topic) = self.by_name.get_mut(&name) else {
+                put_topic(&mut out, &name, None, since);
+                continue;
+            };
+            if let Some(clock_ms) = rounded_ms {
+                topic.round_age(clock_ms);
+            }
+            topic.seal_runs(since.segment, &mut rows);
+            put_topic(&mut out, &name, Some(topic), since);
+            topic.mark_saved();
+        }
+        (out.freeze(), rows)
+    }
+}

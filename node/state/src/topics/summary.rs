@@ -1,0 +1,152 @@
+//! The totals and the timers of all topics, kept up to date with each change of a topic.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use wiber_protocol::{job_op::NOTES_TOPIC, status::STATUS_TOPICS};
+
+use super::is_hidden;
+use crate::{Invariant, People, Table, Topic, mutant, sorted::reindex, weight::weight};
+
+/// Sums over all topics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// The stored records.
+    pub records: u64,
+    /// The stored records with a key or a time to live.
+    pub tracked_records: u64,
+    /// How many of `tracked_records` count towards the cluster's limit on such records. See [`crate::Row::is_light`].
+    pub limited_records: u64,
+    /// The estimated number of unfinished jobs in the topics with `retention: done`.
+    pub open_jobs: u64,
+    /// The number of job results that are stored in `results.<queue>` topics ("released" results).
+    pub results: u64,
+    pub(crate) weight: u64,
+    pub(crate) encoded_bytes: u64,
+}
+
+/// What the [`Summary`] knows about one topic.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SummaryRow {
+    totals: Totals,
+    due_ms: Option<u64>,
+    aged_ms: Option<u64>,
+    deleted_ms: Option<u64>,
+    done_ms: Option<u64>,
+    result_ms: Option<u64>,
+    /// The index of the last log entry that wrote to the topic. `None` for a deleted or hidden topic.
+    written: Option<Reverse<u64>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Summary {
+    pub totals: Totals,
+    /// The topics whose records expire, by the time of the next expiry.
+    pub due: BTreeSet<(u64, Arc<str>)>,
+    /// The topics whose records expire by cluster time, sorted by their next expiry. Unlike in `due`, each time is the
+    /// replicated clock plus the cluster's total downtime.
+    pub aged: BTreeSet<(u64, Arc<str>)>,
+    /// The topics that keep done records, sorted by when their next done record is due for deletion.
+    pub done: BTreeSet<(u64, Arc<str>)>,
+    /// The `results.<queue>` topics that hold job results, sorted by when their oldest result was stored.
+    pub results: BTreeSet<(u64, Arc<str>)>,
+    /// The deleted topics, by the time of the deletion.
+    pub deleted: BTreeSet<(u64, Arc<str>)>,
+    /// The most recently written topics. The set holds more than `/status` shows, so that enough remain when some are
+    /// deleted.
+    pub latest: BTreeSet<(Reverse<u64>, Arc<str>)>,
+    pub people: People,
+}
+
+impl SummaryRow {
+    pub(super) fn of(name: &str, topic: &Topic) -> Self {
+        let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
+        // Unlike notes, read markers count, because versions without them count their records, too.
+        let is_counted = name != NOTES_TOPIC;
+        Self {
+            totals: Totals {
+                records: if is_counted { topic.records() } else { 0 },
+                tracked_records: topic.table().map_or(0, Table::records),
+                limited_records: topic.table().map_or(0, Table::limited_rows),
+                open_jobs: if is_counted { topic.open_jobs() } else { 0 },
+                results: topic.table().map_or(0, Table::result_count),
+                weight: weight(topic.records(), topic.bytes()),
+                encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
+            },
+            due_ms: due_ms.filter(|_| uncounted_ms.is_none()),
+            aged_ms: due_ms
+                .zip(uncounted_ms)
+                .map(|(due_ms, ms)| due_ms.saturating_add_signed(ms)),
+            deleted_ms: topic.deleted_ms(),
+            done_ms: topic.done_due_ms(),
+            result_ms: topic
+                .table()
+                .and_then(Table::oldest_result)
+                .map(|row| row.clock_ms),
+            written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
+        }
+    }
+}
+
+impl Summary {
+    pub(super) fn update(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
+        self.people.update(name, old.written, new.written);
+        self.update_sums(name, old, new);
+    }
+
+    pub(super) fn of(topics: &BTreeMap<Arc<str>, Box<Topic>>) -> Self {
+        let existing = topics.iter().filter(|(_, topic)| topic.exists());
+        let mut summary = Self {
+            people: People::of(existing.map(|(name, topic)| (name, topic.last_log_index))),
+            ..Self::default()
+        };
+        for (name, topic) in topics {
+            summary.update_sums(name, SummaryRow::default(), SummaryRow::of(name, topic));
+        }
+        summary
+    }
+
+    /// Updates everything but `people`.
+    fn update_sums(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
+        const LATEST: usize = 4 * STATUS_TOPICS;
+        let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
+        self.totals = Totals {
+            records: sum(|totals| totals.records),
+            tracked_records: sum(|totals| totals.tracked_records),
+            limited_records: sum(|totals| totals.limited_records),
+            open_jobs: sum(|totals| totals.open_jobs),
+            results: sum(|totals| totals.results),
+            weight: sum(|totals| totals.weight),
+            encoded_bytes: sum(|totals| totals.encoded_bytes),
+        };
+        reindex(
+            &mut self.due,
+            name,
+            old.due_ms.filter(|_| !mutant::breaks(Invariant::Totals)),
+            new.due_ms,
+        );
+        reindex(&mut self.aged, name, old.aged_ms, new.aged_ms);
+        reindex(&mut self.done, name, old.done_ms, new.done_ms);
+        reindex(&mut self.results, name, old.result_ms, new.result_ms);
+        reindex(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
+        reindex(&mut self.latest, name, old.written, new.written);
+        if self.latest.len() > LATEST {
+            self.latest.pop_last();
+        }
+    }
+
+    pub(super) fn edit<T>(
+        &mut self,
+        name: &Arc<str>,
+        topic: &mut Topic,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
+        let old = SummaryRow::of(name, topic);
+        let result = change(topic);
+        self.update(name, old, SummaryRow::of(name, topic));
+        result
+    }
+}
