@@ -12,6 +12,7 @@ mod strangers;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod verbs;
 
 use std::{sync::Arc, time::Duration};
 

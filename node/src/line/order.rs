@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use tokio::sync::watch;
 use wiber_protocol::{
     jobs::DeferScope,
-    line::{Command, TopicCommand, WorkCommand, WorkRequest},
+    line::{Command, JobRequest, StepRequest, TopicCommand, WorkCommand, WorkRequest},
     topic_op::TopicAction,
     work::receipt_offset,
     work_op::Verdict,
@@ -37,6 +37,21 @@ pub(super) enum PendingEffect {
 }
 
 impl PendingEffect {
+    pub(super) fn of_job(request: &JobRequest) -> Option<Self> {
+        match request {
+            // These requests must not hold up the next enqueue.
+            JobRequest::Wait { .. }
+            | JobRequest::Unwait { .. }
+            | JobRequest::Format
+            | JobRequest::Crashed { .. }
+            | JobRequest::Steps {
+                request: StepRequest::Steps { .. } | StepRequest::Children { .. },
+                ..
+            } => None,
+            _ => Some(Self::Any),
+        }
+    }
+
     pub(super) fn of(command: &Command<'_>) -> Option<Self> {
         match command {
             Command::Ping

@@ -22,8 +22,8 @@ use wiber_broker::{
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
     line::{
-        Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand,
-        ReadCommand, Reply, ScheduleCommand, TopicDetails, WorkReply,
+        Command, ConversationCommand, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply,
+        ScheduleCommand, TopicDetails, WorkReply,
     },
     pattern::Pattern,
     people::PeopleCommand,
@@ -35,6 +35,7 @@ use super::{
     order::Progress,
     pages::{Form, Pages, Queued},
     refusals,
+    verbs::{self, Request},
 };
 use crate::{
     rare::rare,
@@ -254,13 +255,14 @@ impl Responder<'_> {
     ) -> Result<(), Disconnected> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        let Ok(command) = Command::parse(line) else {
-            if let Some(Ok((read, before))) = ReadCommand::parse_before(line) {
-                return Box::pin(self.read(&read, before)).await;
+        let command = match verbs::parse(line) {
+            Ok(Request::Command(command)) => command,
+            Ok(Request::ReadBefore(read, before)) => return Box::pin(self.read(&read, before)).await,
+            Ok(Request::Subscribe(command)) => {
+                self.await_member_changes().await?;
+                return self.subscribe(&command).await;
             }
-            let command = KeySubscribeCommand::parse(line).expect("the reader has parsed the line");
-            self.await_member_changes().await?;
-            return self.subscribe(&command).await;
+            _ => unreachable!("the reader passes only these requests as lines"),
         };
         if !matches!(command, Command::Ping | Command::Nack { .. }) {
             self.await_member_changes().await?;

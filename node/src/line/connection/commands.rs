@@ -5,11 +5,9 @@ use wiber_broker::{Key, Message, WriteError};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
-        KeySubscribeCommand, Line, LineError, LineSplitter, PublishError, ReadCommand, ReceiptCommand,
-        ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkReply, WorkRequest, looks_like_http,
+        Command, CommandError, ConnectionCommand, Line, LineError, LineSplitter, PublishError, TopicCommand,
+        WorkCommand, WorkReply, WorkRequest, looks_like_http,
     },
-    people::PeopleCommand,
     topic_op::TopicAction,
     work::receipt_offset,
 };
@@ -19,10 +17,11 @@ use crate::line::{
     order::{AwaitedReplies, PendingEffect},
     refusals,
     responder::PendingReply,
+    verbs::{self, Request},
 };
 
 /// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
-pub(super) const LONG_COMMAND_BYTES: usize = 4 << 10;
+const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
 pub(super) enum Next {
@@ -48,64 +47,31 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
-        let (parsed, only_own) = match Command::parse(&text) {
-            Err(_) if let Some(change) = TopicCommand::parse_own_cancel(&text) => {
-                (Ok(Command::Topic(change)), true)
+        let (command, only_own) = match verbs::parse(&text) {
+            Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
+            Err(CommandError::Publish(wrong)) => return self.refuse_message(wrong, lines).await,
+            Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
+            // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
+            _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Batch(error)) => return self.give_up(error).await,
+            Err(CommandError::Line(error)) => {
+                return more(self.step(PendingReply::Line(error_line(error))).await);
             }
-            parsed => (parsed, false),
+            Ok(Request::Command(command)) => (command, false),
+            Ok(Request::CancelOwn(change)) => (Command::Topic(change), true),
+            Ok(request) => return more(Box::pin(self.pass_on(request, &text)).await),
         };
-        if let Ok(command) = &parsed
-            && self.await_turn(command).await.is_none()
-        {
+        if self.await_turn(&command).await.is_none() {
             return Next::Drop;
         }
-        match parsed {
-            Ok(Command::Publish(publish)) => {
+        match command {
+            Command::Publish(publish) => {
                 let body_bytes = publish.body_bytes;
                 let checked = self.writer.message(publish).await;
                 self.begin_message(checked, body_bytes, lines).await
             }
-            Err(CommandError::Publish(wrong)) => self.refuse_message(wrong, lines).await,
-            Err(CommandError::Line(_)) if let Some(parsed) = JobWrite::parse(&text) => {
-                Box::pin(self.write_job(parsed, &text, lines)).await
-            }
-            // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
-            _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
-            Err(CommandError::Line(LineError::Unknown)) if let Some(parsed) = JobRequest::parse(&text) => {
-                more(Box::pin(self.ask_about_job(parsed, text.len())).await)
-            }
-            Err(CommandError::Line(_)) if let Some(parsed) = JobsCommand::parse(&text) => {
-                more(Box::pin(self.ask_jobs(parsed, text.len())).await)
-            }
-            Err(CommandError::Batch(error)) => self.give_up(error).await,
-            Err(CommandError::Line(LineError::Unknown))
-                if let Some(parsed) = ScheduleCommand::parse(&text) =>
-            {
-                more(Box::pin(self.ask_schedule(parsed, text.len())).await)
-            }
-            Err(CommandError::Line(LineError::Unknown))
-                if let Some(parsed) = ConnectionCommand::parse(&text) =>
-            {
-                more(Box::pin(self.ask_connection(parsed, text.len())).await)
-            }
-            Err(CommandError::Line(LineError::Unknown)) if let Some(step) = step_about_people(&text) => {
-                more(Box::pin(self.ask_about_people(step, text.len())).await)
-            }
-            Err(CommandError::Line(_)) if let Some(Err(error)) = ReadCommand::parse_before(&text) => {
-                more(self.step(PendingReply::Line(error_line(error))).await)
-            }
-            Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_stop(&text)).await),
-            Err(CommandError::Line(_))
-                if KeySubscribeCommand::parse(&text).is_some()
-                    || ReadCommand::parse_before(&text).is_some() =>
-            {
-                let taken = Box::pin(self.ask(&text)).await;
-                self.note_turn(Some(PendingEffect::Any));
-                more(taken)
-            }
-            Err(CommandError::Line(error)) => more(self.step(PendingReply::Line(error_line(error))).await),
-            Ok(Command::Quit) => finish(self.step(PendingReply::Quit).await),
-            Ok(command) => {
+            Command::Quit => finish(self.step(PendingReply::Quit).await),
+            command => {
                 let turn = PendingEffect::of(&command);
                 let taken = self.command(command, &text, only_own).await;
                 self.note_turn(turn);
@@ -171,101 +137,47 @@ impl Reader<'_> {
         }
     }
 
-    /// Like [`Self::ask_receipt`], and also for `STOP`.
-    async fn ask_stop(&mut self, text: &[u8]) -> Option<()> {
-        match StopCommand::parse(text) {
-            Ok(StopCommand {
-                topic,
-                group,
-                after,
-                detaches,
-            }) => {
-                self.step(PendingReply::Stop(Box::new((Key::group(topic, group), after, detaches))))
-                    .await?;
-                self.note_turn(Some(PendingEffect::Any));
-                Some(())
-            }
-            Err(LineError::Unknown) => self.ask_receipt(text).await,
-            Err(error) => self.step(PendingReply::Line(error_line(error))).await,
+    /// Passes a request that does not use the writer to the responder, and notes which writes must wait for it.
+    async fn pass_on(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
+        let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
+        if text.len() > LONG_COMMAND_BYTES && !keeps_little {
+            self.await_answers().await?;
         }
-    }
-
-    /// Passes a `RECEIPT` to the responder, and refuses any other line. `Command` is exhaustive and released, so it cannot
-    /// get a variant for this verb.
-    async fn ask_receipt(&mut self, text: &[u8]) -> Option<()> {
-        match ReceiptCommand::parse(text) {
-            Ok(ReceiptCommand {
-                topic,
-                group,
-                receipt,
-            }) => {
-                let turn = receipt_offset(&receipt).map(PendingEffect::Delivery);
-                self.step(PendingReply::Receipt(Box::new((Key::group(topic, group), receipt))))
-                    .await?;
-                self.note_turn(turn);
-                Some(())
+        let any = Some(PendingEffect::Any);
+        let (turn, step) = match request {
+            Request::ReadBefore(..) | Request::Subscribe(..) => (any, PendingReply::Command(text.into())),
+            Request::Job(request) => (PendingEffect::of_job(&request), PendingReply::Job(request)),
+            Request::Jobs(command) => (any, PendingReply::Jobs(command)),
+            Request::Schedule(command) => (any, PendingReply::Schedule(command)),
+            Request::Conversation(command) => (any, PendingReply::Conversation(command)),
+            Request::People(command) => (any, PendingReply::People(command)),
+            Request::Connection(ConnectionCommand::Revoke(names)) => (any, PendingReply::Revoke(names)),
+            // Name the connection at once, because the next write must carry the name.
+            Request::Connection(ConnectionCommand::Name(name)) => {
+                let named = WorkReply::Named(self.session.name_connection(name, None));
+                (
+                    None,
+                    PendingReply::Line(refusals::written(|out| named.write(out))),
+                )
             }
-            Err(error) => self.step(PendingReply::Line(error_line(error))).await,
-        }
-    }
-
-    /// Passes a command about queues or jobs to the responder.
-    async fn ask_jobs(&mut self, parsed: Result<JobsCommand, LineError>, line_bytes: usize) -> Option<()> {
-        let command = match parsed {
-            Ok(command) => Box::new(command),
-            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
+            Request::Receipt(asked) => (
+                receipt_offset(&asked.receipt).map(PendingEffect::Delivery),
+                PendingReply::Receipt(Box::new((Key::group(asked.topic, asked.group), asked.receipt))),
+            ),
+            Request::Stop(stop) => {
+                let key = Key::group(stop.topic, stop.group);
+                (
+                    any,
+                    PendingReply::Stop(Box::new((key, stop.after, stop.detaches))),
+                )
+            }
+            Request::Command(_) | Request::CancelOwn(_) | Request::JobWrite(_) => {
+                unreachable!("`line` takes the requests that may use the writer")
+            }
         };
-        if line_bytes > LONG_COMMAND_BYTES {
-            self.await_answers().await?;
-        }
-        self.step(PendingReply::Jobs(command)).await?;
-        self.note_turn(Some(PendingEffect::Any));
-        Some(())
-    }
-
-    async fn ask_about_people(&mut self, step: PendingReply, bytes: usize) -> Option<()> {
-        if bytes > LONG_COMMAND_BYTES {
-            self.await_answers().await?;
-        }
         self.step(step).await?;
-        self.note_turn(Some(PendingEffect::Any));
+        self.note_turn(turn);
         Some(())
-    }
-
-    async fn ask_schedule(&mut self, parsed: Result<ScheduleCommand, LineError>, bytes: usize) -> Option<()> {
-        if bytes > LONG_COMMAND_BYTES {
-            self.await_answers().await?;
-        }
-        match parsed {
-            Ok(command) => self.step(PendingReply::Schedule(command.into())).await?,
-            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
-        }
-        self.note_turn(Some(PendingEffect::Any));
-        Some(())
-    }
-
-    /// Names the connection at once, because the next write must carry the name. Passes a revocation to the responder.
-    async fn ask_connection(
-        &mut self,
-        parsed: Result<ConnectionCommand, LineError>,
-        bytes: usize,
-    ) -> Option<()> {
-        if bytes > LONG_COMMAND_BYTES {
-            self.await_answers().await?;
-        }
-        let answer = match parsed {
-            Ok(ConnectionCommand::Name(name)) => {
-                let reply = WorkReply::Named(self.session.name_connection(name, None));
-                refusals::written(|out| reply.write(out))
-            }
-            Ok(ConnectionCommand::Revoke(names)) => {
-                self.step(PendingReply::Revoke(names)).await?;
-                self.note_turn(Some(PendingEffect::Any));
-                return Some(());
-            }
-            Err(error) => error_line(error),
-        };
-        self.step(PendingReply::Line(answer)).await
     }
 
     /// Handles the command of the line `text`. `only_own` is the option `--own` of a `CANCEL`. Returns `None` if the
@@ -469,15 +381,6 @@ fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
         }) => has_batches,
         _ => !has_batches,
     }
-}
-
-/// Parses a command about conversations or the users of an application. Returns `None` for another verb.
-fn step_about_people(line: &[u8]) -> Option<PendingReply> {
-    let step = match ConversationCommand::parse(line) {
-        Some(parsed) => parsed.map(|command| PendingReply::Conversation(command.into())),
-        None => PeopleCommand::parse(line)?.map(|command| PendingReply::People(command.into())),
-    };
-    Some(step.unwrap_or_else(|error| PendingReply::Line(error_line(error))))
 }
 
 pub(super) fn answer_line(text: String) -> Vec<u8> {

@@ -1,19 +1,19 @@
-//! Takes the commands about single jobs. Those that write are ordered and batched like the released commands that they extend.
+//! Takes the commands that write single jobs. They are ordered and batched like the released commands that they extend.
 
 use wiber_broker::Finish;
 use wiber_protocol::{
     job::Stepped,
     jobs::QUEUE_GROUP,
     line::{
-        Command, DoneCommand, JobReply, JobRequest, JobWrite, LineError, LineSplitter, PublishCommand,
-        PublishError, StepCommand, StepRequest, WorkCommand, WorkRequest,
+        Command, DoneCommand, JobReply, JobWrite, LineError, LineSplitter, PublishCommand, PublishError,
+        StepCommand, WorkCommand, WorkRequest,
     },
     work_op::Verdict,
 };
 
 use super::{
     Awaited, Reader,
-    commands::{LONG_COMMAND_BYTES, Next, error_line, more},
+    commands::{Next, error_line, more},
 };
 use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
@@ -164,36 +164,6 @@ impl Reader<'_> {
             }
             (Err(refusal), None) => self.step(PendingReply::Line(refusal)).await?,
         }
-        Some(())
-    }
-
-    /// Passes a request to the responder.
-    pub(super) async fn ask_about_job(
-        &mut self,
-        parsed: Result<JobRequest, LineError>,
-        line_bytes: usize,
-    ) -> Option<()> {
-        let request = match parsed {
-            Ok(request) => request,
-            Err(error) => return self.step(PendingReply::Line(error_line(error))).await,
-        };
-        // These requests must not hold up the next enqueue.
-        let has_turn = !matches!(
-            request,
-            JobRequest::Wait { .. }
-                | JobRequest::Unwait { .. }
-                | JobRequest::Format
-                | JobRequest::Crashed { .. }
-                | JobRequest::Steps {
-                    request: StepRequest::Steps { .. } | StepRequest::Children { .. },
-                    ..
-                }
-        );
-        if line_bytes > LONG_COMMAND_BYTES {
-            self.await_answers().await?;
-        }
-        self.step(PendingReply::Job(request.into())).await?;
-        self.note_turn(has_turn.then_some(PendingEffect::Any));
         Some(())
     }
 }

@@ -1,0 +1,137 @@
+//! The table from the verb of a command line to its parser.
+//!
+//! [`Command`] is released, and programs match it exhaustively. So each newer verb or option has a type of its own, and
+//! [`Request`] unites them for the node.
+
+use wiber_protocol::{
+    line::{
+        Command, CommandError, ConnectionCommand, ConversationCommand, JobRequest, JobWrite, JobsCommand,
+        KeySubscribeCommand, LineError, PublishError, ReadCommand, ReceiptCommand, ScheduleCommand,
+        StopCommand, TopicCommand,
+    },
+    people::PeopleCommand,
+};
+
+/// A parsed command line. The commands that wait in the responder's queue are boxed.
+pub(super) enum Request<'a> {
+    Command(Command<'a>),
+    /// `CANCEL` with `--own`.
+    CancelOwn(TopicCommand<'a>),
+    /// `READ`, and the offset of its `--before`.
+    ReadBefore(ReadCommand<'a>, u64),
+    /// `SUBSCRIBE` with options that [`Command`] lacks.
+    Subscribe(KeySubscribeCommand<'a>),
+    /// An invalid write is a request too, because its verb decides how the connection goes on.
+    JobWrite(Result<JobWrite<'a>, PublishError>),
+    Job(Box<JobRequest>),
+    Jobs(Box<JobsCommand>),
+    Schedule(Box<ScheduleCommand>),
+    Conversation(Box<ConversationCommand>),
+    People(Box<PeopleCommand>),
+    Connection(ConnectionCommand),
+    Receipt(ReceiptCommand<'a>),
+    Stop(StopCommand<'a>),
+}
+
+/// The result of one parser. `None` leaves the line to [`Command`].
+type Parsed<T> = Option<Result<T, LineError>>;
+
+/// Parses a command line without its line end.
+pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
+    let parsed = match verb(line) {
+        "ENQUEUE" | "DONE" | "FAIL" | "STEP" => JobWrite::parse(line).map(Request::JobWrite).map(Ok),
+        "JOB" | "OUTLINE" | "SEARCH" | "WAIT" | "UNWAIT" | "CRASHED" | "STEPS" | "CHILDREN" | "SIGNAL"
+        | "WORKER" | "WORKERS" | "FIGURES" | "FORMAT" | "LEADER" => {
+            wrap(JobRequest::parse(line), Request::Job)
+        }
+        "QUEUE" | "QUEUES" | "PAUSE" | "RESUME" | "RUN" | "JOBS" | "DISMISS" | "LANE" | "LANES" | "FIND"
+        | "TAKEN" | "HOLD" => wrap(JobsCommand::parse(line), Request::Jobs),
+        "SCHEDULE" | "SCHEDULES" => wrap(ScheduleCommand::parse(line), Request::Schedule),
+        "CONVERSATIONS" | "MARK" => wrap(ConversationCommand::parse(line), Request::Conversation),
+        "NEWS" | "REMOVE" | "REMOVED" | "RELAY" => wrap(PeopleCommand::parse(line), Request::People),
+        "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Request::Connection),
+        "RECEIPT" => Some(ReceiptCommand::parse(line).map(Request::Receipt)),
+        "STOP" => Some(StopCommand::parse(line).map(Request::Stop)),
+        "READ" => return command_or(line, read_before),
+        "SUBSCRIBE" => return command_or(line, subscribe),
+        verb if verb.eq_ignore_ascii_case("CANCEL") => return command_or(line, cancel),
+        // `Command` has all other verbs, and the errors for an unknown verb and for a line that is not UTF-8.
+        _ => None,
+    };
+    match parsed {
+        Some(parsed) => Ok(parsed?),
+        None => Command::parse(line).map(Request::Command),
+    }
+}
+
+/// Returns the first word. The rest of the line may be long, and need not be UTF-8.
+fn verb(line: &[u8]) -> &str {
+    line.split(u8::is_ascii_whitespace)
+        .find_map(|word| word.utf8_chunks().next()?.valid().split_whitespace().next())
+        .unwrap_or_default()
+}
+
+fn wrap<'a, T, Field: From<T>>(parsed: Parsed<T>, variant: fn(Field) -> Request<'a>) -> Parsed<Request<'a>> {
+    Some(parsed?.map(|command| variant(command.into())))
+}
+
+/// Parses a verb of [`Command`] that has gained options. `Command` goes first, because a topic or an id may look like
+/// one of those options.
+fn command_or(line: &[u8], newer: fn(&[u8]) -> Parsed<Request<'_>>) -> Result<Request<'_>, CommandError> {
+    match Command::parse(line) {
+        Ok(command) => Ok(Request::Command(command)),
+        Err(error) => Ok(newer(line).ok_or(error)??),
+    }
+}
+
+fn read_before(line: &[u8]) -> Parsed<Request<'_>> {
+    Some(ReadCommand::parse_before(line)?.map(|(read, before)| Request::ReadBefore(read, before)))
+}
+
+fn subscribe(line: &[u8]) -> Parsed<Request<'_>> {
+    let command = KeySubscribeCommand::parse(line)?;
+    Some(Ok(Request::Subscribe(command)))
+}
+
+fn cancel(line: &[u8]) -> Parsed<Request<'_>> {
+    match TopicCommand::parse_own_cancel(line) {
+        Some(change) => Some(Ok(Request::CancelOwn(change))),
+        None => wrap(JobsCommand::parse(line), Request::Jobs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_looks_like_a_newer_option_stays_a_name() {
+        assert!(matches!(parse(b"CANCEL t --own"), Ok(Request::Command(_))));
+        assert!(matches!(parse(b"CANCEL t m --own"), Ok(Request::CancelOwn(_))));
+        assert!(matches!(parse(b"CANCEL t m --id --key"), Ok(Request::Command(_))));
+        assert!(matches!(parse(b"CANCEL t g --key k"), Ok(Request::Jobs(_))));
+        assert!(matches!(
+            parse(b"READ --before --last 1"),
+            Ok(Request::Command(_))
+        ));
+        assert!(matches!(
+            parse(b"READ t --last 1 --before 7"),
+            Ok(Request::ReadBefore(_, 7))
+        ));
+    }
+
+    #[test]
+    fn the_verb_is_found_behind_white_space_and_before_invalid_text() {
+        assert!(matches!(
+            parse(" \u{a0}\tQUEUES\u{2003}".as_bytes()),
+            Ok(Request::Jobs(_))
+        ));
+        assert!(matches!(
+            parse(b"ENQUEUE q 3 --name \xff"),
+            Ok(Request::JobWrite(Err(_)))
+        ));
+        let error = |line: &[u8]| parse(line).err().map(CommandError::line_error);
+        assert_eq!(error(b"QUEUE \xff"), Some(LineError::NOT_UTF8));
+        assert_eq!(error(b"queues"), Some(LineError::Unknown));
+    }
+}
