@@ -170,7 +170,12 @@ impl Port {
     async fn serve_tcp(&self, mut socket: TcpStream, gate: &Arc<Gate>) -> io::Result<()> {
         let address = socket.peer_addr()?;
         if let Some(greeted) = self
-            .greet(&mut socket, address, &gate.demands(address.ip()), Transport::Tcp)
+            .greet(
+                &mut socket,
+                address,
+                &gate.requirements(address.ip()),
+                Transport::Tcp,
+            )
             .await?
         {
             gate.admit(socket, |stream: Stream, caller| {

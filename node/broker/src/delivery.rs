@@ -1,24 +1,24 @@
 //! Serves consumer groups. The replicated state decides who gets which record ([`wiber_state::Consumers`]); these modules
 //! read the records, and commit what clients and nodes do.
 //!
-//! Members, pulls and NATS consumers share two steps: `prospect.rs` waits until a request is worth a commit, and
+//! Members, pulls and NATS consumers share two steps: `forecast.rs` waits until a request is worth a commit, and
 //! `load.rs` reads the granted records.
 
 pub mod compat;
 mod contact;
 pub(crate) mod dead_letters;
 mod describing;
+pub(crate) mod forecast;
 mod holding;
+pub(crate) mod job_details;
 mod jobs;
 pub(crate) mod letter;
 mod life;
 mod listing;
 mod load;
 pub(crate) mod members;
-pub(crate) mod prospect;
 pub(crate) mod pulls;
 mod receipts;
-pub(crate) mod records;
 pub(crate) mod redrive;
 pub(crate) mod released_results;
 pub(crate) mod search;
@@ -28,7 +28,7 @@ pub(crate) mod watch;
 
 pub use self::{
     jobs::{Job, OnSend},
-    members::{Feed, Membership, MembershipEnd, MemberOutput},
+    members::{Feed, MemberOutput, Membership, MembershipEnd},
     pulls::Pulled,
     receipts::{ReceiptText, Receipts},
     waits::WaitError,

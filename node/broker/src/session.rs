@@ -12,11 +12,11 @@ mod conversations;
 mod crashes;
 mod following;
 mod group;
+mod job_requests;
 mod jobs;
 mod listing;
 mod overview;
 mod reading;
-mod records;
 mod relay;
 mod report;
 mod restoring;
@@ -40,8 +40,8 @@ pub use self::{
     conversations::{ConversationWatch, NotStored},
     following::Following,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
+    job_requests::JobWaits,
     reading::{ReadEnd, ReadError, Reading},
-    records::JobWaits,
     relay::RelayListener,
     report::Report,
     restoring::RestoreError,

@@ -10,7 +10,7 @@ mod holding;
 pub(crate) mod job;
 mod lease;
 mod member;
-pub(crate) mod pulse;
+pub(crate) mod pause_meter;
 pub(crate) mod result;
 pub(crate) mod result_error;
 pub(crate) mod work;

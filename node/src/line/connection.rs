@@ -37,7 +37,7 @@ use crate::{
 
 /// Maximum number of commands of one connection that wait in the responder's queue. A batch of publishes counts as one
 /// command. When the queue is full, the node stops reading from the connection.
-const PENDING_STEPS: usize = 256;
+const PENDING_REPLIES: usize = 256;
 const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
 
 /// Serves one client that has logged in.
@@ -55,14 +55,14 @@ pub(super) async fn serve(
     write: Output,
     clients: Arc<Clients>,
 ) -> Option<(Input, Output)> {
-    let (steps, queue) = mpsc::channel(PENDING_STEPS);
+    let (replies, queue) = mpsc::channel(PENDING_REPLIES);
     let input_ended = CancellationToken::new();
     let progress = Progress::default();
     let reader = Reader {
         session: &session,
         writer: session.writer(),
-        steps,
-        sent_steps: 0,
+        replies,
+        queued_replies: 0,
         order: Order::new(&progress),
         turn_bytes: 0,
         awaited: None,
@@ -106,8 +106,8 @@ enum Awaited {
 struct Reader<'a> {
     session: &'a Session,
     writer: Writer,
-    steps: mpsc::Sender<PendingReply>,
-    sent_steps: u64,
+    replies: mpsc::Sender<PendingReply>,
+    queued_replies: u64,
     order: Order<'a>,
     /// The bytes received since this connection last let other tasks run.
     turn_bytes: usize,
@@ -131,18 +131,18 @@ impl Reader<'_> {
             if is_first && lines.buffer().starts_with(&TLS_START) {
                 // This node has no `tls:`. Without an answer, the client would wait for its timeout.
                 return self
-                    .step(PendingReply::Line(NO_TLS_ALERT.to_vec()))
+                    .reply(PendingReply::Line(NO_TLS_ALERT.to_vec()))
                     .await
                     .is_some();
             }
             if is_first && strangers::is_nats_client(lines.buffer()) {
                 return self
-                    .step(PendingReply::Line(strangers::nats_refusal(self.session)))
+                    .reply(PendingReply::Line(strangers::nats_refusal(self.session)))
                     .await
                     .is_some();
             }
             if is_first && **lines.buffer() == *wiber_net::channels::REQUEST {
-                return self.step(PendingReply::Channels(input)).await.is_some();
+                return self.reply(PendingReply::Channels(input)).await.is_some();
             }
             lines.set_max_line_bytes(self.limits().line_bytes());
             while let Some(line) = lines.next_line() {

@@ -18,8 +18,8 @@ use wiber_protocol::{
     work_op::Verdict,
 };
 
-/// With more unanswered turns than this, a write waits for the oldest ones.
-const MAX_TURNS: usize = 512;
+/// With more unanswered effects than this, a write waits for the oldest ones.
+const MAX_PENDING_EFFECTS: usize = 512;
 
 /// A command whose effect may come later than that of a following write.
 #[derive(PartialEq, Eq)]
@@ -150,13 +150,13 @@ impl<'a> Write<'a> {
     }
 }
 
-/// How far the responder is. Its steps are numbered from 1.
+/// How far the responder is. Its replies are numbered from 1.
 #[derive(Clone, Copy, Default)]
 struct Position {
     answered: u64,
-    /// Whether the next step is a pull that waits for records.
+    /// Whether the next reply is a pull that waits for records.
     is_waiting: bool,
-    /// The step up to which a write needs the answers.
+    /// The reply up to which a write needs the answers.
     needed: u64,
 }
 
@@ -170,7 +170,7 @@ impl Progress {
             .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
     }
 
-    /// Lets writes pass the current step, a pull that begins to wait. Returns when the pull must end.
+    /// Lets writes pass the current reply, a pull that begins to wait. Returns when the pull must end.
     pub(super) async fn wait_as_pull(&self) {
         self.0.send_modify(|at| at.is_waiting = true);
         self.wait_for(|at| at.needed > at.answered).await;
@@ -182,7 +182,7 @@ impl Progress {
     }
 }
 
-/// The steps for which a write waits.
+/// The replies for which a write waits.
 #[derive(Clone, Copy)]
 pub(super) struct AwaitedReplies {
     last: u64,
@@ -196,56 +196,56 @@ impl AwaitedReplies {
     }
 }
 
-/// The reader's list of the turns that may have no answer yet.
+/// The reader's list of the effects that may have no answer yet.
 pub(super) struct Order<'a> {
     progress: &'a Progress,
-    /// Each turn with its step, the oldest first.
-    turns: VecDeque<(u64, PendingEffect)>,
+    /// Each effect with its reply, the oldest first.
+    effects: VecDeque<(u64, PendingEffect)>,
 }
 
 impl<'a> Order<'a> {
     pub(super) fn new(progress: &'a Progress) -> Self {
         Self {
             progress,
-            turns: VecDeque::new(),
+            effects: VecDeque::new(),
         }
     }
 
-    pub(super) fn note(&mut self, step: u64, turn: PendingEffect) {
+    pub(super) fn note(&mut self, reply: u64, effect: PendingEffect) {
         self.forget_answered();
-        self.turns.pop_back_if(|(_, last)| *last == turn);
-        self.turns.push_back((step, turn));
+        self.effects.pop_back_if(|(_, last)| *last == effect);
+        self.effects.push_back((reply, effect));
     }
 
-    /// Returns whether every earlier turn is answered.
+    /// Returns whether every earlier effect is answered.
     pub(super) fn is_settled(&mut self) -> bool {
         self.forget_answered();
-        self.turns.is_empty()
+        self.effects.is_empty()
     }
 
     /// Returns what `command` must wait for before the reader may take it.
     pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
-        if self.turns.is_empty() {
+        if self.effects.is_empty() {
             return None;
         }
         let (at, write) = (self.forget_answered(), Write::of(command)?);
-        let excess = self.turns.len().checked_sub(MAX_TURNS + 1);
-        let needed = excess.map_or(0, |oldest| self.turns[oldest].0);
+        let excess = self.effects.len().checked_sub(MAX_PENDING_EFFECTS + 1);
+        let needed = excess.map_or(0, |oldest| self.effects[oldest].0);
         let mut obstacle = AwaitedReplies { last: needed, needed };
-        for (step, turn) in self
-            .turns
+        for (reply, effect) in self
+            .effects
             .iter()
-            .filter(|(step, turn)| *step > needed && turn.precedes(&write))
+            .filter(|(reply, effect)| *reply > needed && effect.precedes(&write))
         {
-            obstacle.last = *step;
-            if *turn != PendingEffect::Pull {
-                obstacle.needed = *step;
+            obstacle.last = *reply;
+            if *effect != PendingEffect::Pull {
+                obstacle.needed = *reply;
             }
         }
         (!obstacle.is_passed(&at)).then_some(obstacle)
     }
 
-    /// Waits for an obstacle, whose steps the responder must have by now.
+    /// Waits for an obstacle, whose replies the responder must have by now.
     pub(super) async fn pass(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.is_passed(at)).await;
@@ -253,8 +253,8 @@ impl<'a> Order<'a> {
 
     fn forget_answered(&mut self) -> Position {
         let at = *self.progress.0.borrow();
-        let answered = self.turns.partition_point(|(step, _)| *step <= at.answered);
-        self.turns.drain(..answered);
+        let answered = self.effects.partition_point(|(reply, _)| *reply <= at.answered);
+        self.effects.drain(..answered);
         at
     }
 }
@@ -287,8 +287,8 @@ mod tests {
             let progress = Progress::default();
             let mut order = Order::new(&progress);
             let [first, second] = [earlier, later].map(|line| Command::parse(line.as_bytes()).unwrap());
-            if let Some(turn) = PendingEffect::of(&first) {
-                order.note(1, turn);
+            if let Some(effect) = PendingEffect::of(&first) {
+                order.note(1, effect);
             }
             assert_eq!(order.obstacle(&second).is_some(), waits, "{earlier}, {later}");
             progress.note_answered();

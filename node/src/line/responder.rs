@@ -3,11 +3,11 @@
 mod conversations;
 mod follow;
 mod groups;
+mod job_requests;
 mod jobs;
 mod people;
 mod publishes;
 mod reads;
-mod records;
 mod schedules;
 
 use std::{collections::BTreeMap, net::SocketAddr, pin::pin, sync::Arc};
@@ -100,7 +100,7 @@ impl From<std::io::Error> for Disconnected {
 /// connection is lost. Returns the connection if it goes on with channels.
 pub(super) async fn run(
     write: Output,
-    steps: mpsc::Receiver<PendingReply>,
+    replies: mpsc::Receiver<PendingReply>,
     clients: Arc<Clients>,
     session: &Session,
     address: Option<SocketAddr>,
@@ -133,7 +133,7 @@ pub(super) async fn run(
         biased;
         // The client then looks for another node. Clients that connect after that are told the reason.
         () = rare(session.await_end_of_service()) => Err(Disconnected),
-        finished = responder.answer_all(steps, deliveries) => finished,
+        finished = responder.answer_all(replies, deliveries) => finished,
         () = rare(account.disconnected()) => Err(Disconnected),
     };
     if let Some(input) = finished.ok()? {
@@ -186,26 +186,26 @@ impl Drop for Subscribed {
 impl Responder<'_> {
     async fn answer_all(
         &mut self,
-        mut steps: mpsc::Receiver<PendingReply>,
+        mut replies: mpsc::Receiver<PendingReply>,
         mut deliveries: mpsc::Receiver<Queued>,
     ) -> Result<Option<Input>, Disconnected> {
         loop {
             share_thread().await;
-            let step = tokio::select! {
+            let reply = tokio::select! {
                 biased;
-                step = steps.recv() => step,
+                reply = replies.recv() => reply,
                 Some(delivery) = deliveries.recv() => {
                     self.deliver(delivery)?;
-                    self.flush_if_idle(&steps, &deliveries).await?;
+                    self.flush_if_idle(&replies, &deliveries).await?;
                     continue;
                 }
             };
             let before = (self.last_number, self.subscriptions.len());
-            match step {
+            match reply {
                 Some(PendingReply::Publish(submitted, heads)) => {
                     self.awaits_half = self.is_member;
                     self.publish(submitted, &heads, &mut deliveries).await?;
-                    if steps.is_empty() && deliveries.is_empty() {
+                    if replies.is_empty() && deliveries.is_empty() {
                         self.await_other_half().await;
                     }
                 }
@@ -244,7 +244,7 @@ impl Responder<'_> {
             if let Ok(delivery) = deliveries.try_recv() {
                 self.deliver(delivery)?;
             }
-            self.flush_if_idle(&steps, &deliveries).await?;
+            self.flush_if_idle(&replies, &deliveries).await?;
         }
     }
 
@@ -417,10 +417,10 @@ impl Responder<'_> {
 
     async fn flush_if_idle(
         &mut self,
-        steps: &mpsc::Receiver<PendingReply>,
+        replies: &mpsc::Receiver<PendingReply>,
         deliveries: &mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
-        if self.out.len() >= FLUSH_BYTES || (steps.is_empty() && deliveries.is_empty()) {
+        if self.out.len() >= FLUSH_BYTES || (replies.is_empty() && deliveries.is_empty()) {
             self.flush().await?;
         }
         Ok(())

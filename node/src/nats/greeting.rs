@@ -116,7 +116,7 @@ impl Port {
         &self,
         socket: &mut (impl AsyncWrite + Unpin),
         address: SocketAddr,
-        demands: &PortRequirements,
+        requirements: &PortRequirements,
         transport: Transport,
     ) -> io::Result<Option<Greeted<'_>>> {
         let out_of_service = match self.node.session.check_serving() {
@@ -145,9 +145,9 @@ impl Port {
         info["client_id"] = json!(id);
         info["client_ip"] = json!(address.ip().to_canonical());
         // A WebSocket has its TLS from the start.
-        info["tls_available"] = json!(demands.offers_tls && !is_websocket);
-        info["tls_required"] = json!(demands.needs_tls && !is_websocket);
-        info["auth_required"] = json!(demands.needs_login);
+        info["tls_available"] = json!(requirements.offers_tls && !is_websocket);
+        info["tls_required"] = json!(requirements.needs_tls && !is_websocket);
+        info["auth_required"] = json!(requirements.needs_login);
         socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
         Ok(Some(Greeted {
             port: self,

@@ -33,7 +33,7 @@ use wiber_net::{pending::LOGIN_TIMEOUT, tls::Stream};
 
 use super::{Port, Transport, client};
 use crate::{
-    security::{Caller, PortRequirements, Gate},
+    security::{Caller, Gate, PortRequirements},
     socket::{Input, Output},
 };
 
@@ -47,7 +47,12 @@ impl Port {
     pub(super) async fn serve_websocket(&self, socket: TcpStream, gate: &Arc<Gate>) -> io::Result<()> {
         let address = socket.peer_addr()?;
         let serve = |stream: Stream, caller| {
-            self.serve_frames(stream.into_split(), caller, address, gate.demands(address.ip()))
+            self.serve_frames(
+                stream.into_split(),
+                caller,
+                address,
+                gate.requirements(address.ip()),
+            )
         };
         gate.admit(socket, serve).await.unwrap_or(Ok(()))
     }
@@ -57,7 +62,7 @@ impl Port {
         (mut input, mut output): (Input, Output),
         caller: Caller,
         address: SocketAddr,
-        demands: PortRequirements,
+        requirements: PortRequirements,
     ) -> io::Result<()> {
         let mut received = BytesMut::new();
         let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;
@@ -89,7 +94,7 @@ impl Port {
         )));
         let session = async {
             if let Some(greeted) = self
-                .greet(&mut session_out, address, &demands, Transport::WebSocket)
+                .greet(&mut session_out, address, &requirements, Transport::WebSocket)
                 .await?
             {
                 client::serve((Box::new(session_in), Box::new(session_out)), caller, &greeted).await;

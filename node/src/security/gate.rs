@@ -73,7 +73,7 @@ pub(crate) struct Caller {
     /// The certificates of a node.
     chain: Option<Arc<Chain>>,
     /// What has given the caller its last rights.
-    ground: Arc<Mutex<Option<AdmittedBy>>>,
+    admitted_by: Arc<Mutex<Option<AdmittedBy>>>,
     /// Cancelled when the caller has got rights for the first time.
     authenticated: CancellationToken,
 }
@@ -102,7 +102,7 @@ impl Caller {
     /// Opens the caller's session.
     pub(crate) async fn session(&self, login: Login) -> Result<Session, Unauthorized> {
         let rules = self.gate.access.rules();
-        let ground = match (&rules.users, self.refusal(&rules)) {
+        let admitted_by = match (&rules.users, self.refusal(&rules)) {
             (_, Some(Unauthorized::NeedsTls)) => Err(Unauthorized::NeedsTls),
             (Some(users), _) if !matches!(login, Login::None) => users
                 .log_in(&login)
@@ -117,12 +117,13 @@ impl Caller {
                 .ok_or(reason),
             (_, None) => Ok(AdmittedBy::Trust),
         };
-        let ground = ground.inspect_err(|reason| self.gate.log_refusal(self.address, &reason.to_string()))?;
-        let rights = match &ground {
+        let admitted_by =
+            admitted_by.inspect_err(|reason| self.gate.log_refusal(self.address, &reason.to_string()))?;
+        let rights = match &admitted_by {
             AdmittedBy::Trust => Rights::All,
             AdmittedBy::Guest(account) | AdmittedBy::Login(account) => account.rights(),
         };
-        *self.ground.lock() = Some(ground);
+        *self.admitted_by.lock() = Some(admitted_by);
         // The rules can change during a slow hash.
         if self.is_revoked() {
             return Err(Unauthorized::WrongLogin);
@@ -148,7 +149,7 @@ impl Caller {
 
     fn is_revoked(&self) -> bool {
         let rules = self.gate.access.rules();
-        match (&*self.ground.lock(), self.refusal(&rules)) {
+        match (&*self.admitted_by.lock(), self.refusal(&rules)) {
             (None, _) => false,
             (_, Some(Unauthorized::NeedsTls)) => true,
             (Some(AdmittedBy::Trust), refusal) => refusal.is_some(),
@@ -156,7 +157,9 @@ impl Caller {
                 .guest
                 .as_ref()
                 .is_none_or(|guest| !Arc::ptr_eq(guest, account)),
-            (Some(AdmittedBy::Login(account)), _) => rules.users.as_ref().is_none_or(|users| !users.has(account)),
+            (Some(AdmittedBy::Login(account)), _) => {
+                rules.users.as_ref().is_none_or(|users| !users.has(account))
+            }
         }
     }
 
@@ -200,7 +203,7 @@ impl Gate {
         self.limit
     }
 
-    pub(crate) fn demands(&self, address: IpAddr) -> PortRequirements {
+    pub(crate) fn requirements(&self, address: IpAddr) -> PortRequirements {
         let (offers_tls, is_stranger) = (self.access.security().is_some(), !self.trusts(address));
         PortRequirements {
             offers_tls,
@@ -227,7 +230,7 @@ impl Gate {
             port: peer.port(),
             is_tls: false,
             chain: None,
-            ground: Arc::default(),
+            admitted_by: Arc::default(),
             authenticated: CancellationToken::new(),
         }
     }

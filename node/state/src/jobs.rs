@@ -12,7 +12,7 @@
 mod card;
 mod cards;
 mod figures;
-mod finder;
+mod id_index;
 mod joins;
 mod labels;
 mod packed;
@@ -38,16 +38,16 @@ pub use self::{
     figures::{HISTOGRAM_BOUNDS_MS, NameTotals},
 };
 pub(crate) use self::{
-    card::{Cancellation, Card, UniqueClaim, Crash, End, StoredAttempt, Slot, digest},
+    card::{Cancellation, Card, Crash, End, Slot, StoredAttempt, UniqueClaim, digest},
     cards::{Cards, PageKey},
     figures::{VersionSighting, short_version},
-    joins::{Child, JoinTask, Join, Joins, Outcome, Phase},
+    joins::{Child, Join, JoinTask, Joins, Outcome, Phase},
     labels::Labels,
     packed::{NotePlace, Packed},
     page::PageTimers,
     register::Register,
     saved::{JobChanges, SavedJobs},
-    step::{ReportedProgress, ParentLink, StepStage, StoredStep},
+    step::{ParentLink, ReportedProgress, StepStage, StoredStep},
 };
 use crate::{
     consumers::dead_letter_topic,

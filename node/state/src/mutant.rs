@@ -207,7 +207,7 @@ mutants! {
     NewLanesRepeatJobs,
     /// A queue starts the oldest job of a lane, whatever its priority.
     PriorityIgnored,
-    /// A failed attempt is missing from the job's record.
+    /// A failed attempt is missing from the job's details.
     RecordMissesFailure,
     /// The statistics per job name omit the failed attempts.
     FiguresMissFailure,

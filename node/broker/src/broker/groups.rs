@@ -121,7 +121,7 @@ impl Broker {
     }
 
     /// Returns whether this node has applied the switch to `JOBS_FORMAT` or a later log format.
-    pub(crate) fn has_job_records(&self) -> bool {
+    pub(crate) fn keeps_job_details(&self) -> bool {
         self.replica
             .get()
             .is_some_and(|replica| replica.log_format.current() >= JOBS_FORMAT)
@@ -255,7 +255,7 @@ impl<'a> Requests<'a> {
         };
         // Add the worker's name only if the log format supports it, so that a join or a pull never forces the cluster
         // to switch to a newer format.
-        if takes_jobs && self.broker.has_job_records() {
+        if takes_jobs && self.broker.keeps_job_details() {
             let worker = self.worker.and_then(|worker| worker.lock().clone());
             record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());
         }

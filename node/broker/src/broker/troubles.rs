@@ -77,7 +77,7 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
             .and_then(|(_, offset)| {
                 state
                     .job_at(&key.topic, serial_at(offset), now_ms)?
-                    .record
+                    .details
                     .progress
             })
             .map(|progress| progress.fraction.to_bits());

@@ -7,7 +7,7 @@
 //! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. In that
 //! case the leader keeps sending heartbeats, so that a stall of shared storage costs no election.
 
-mod judge;
+mod detector;
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use wiber_protocol::ids::RaftId;
 use wiber_state::mutant::{self, Mutant};
 
-use self::judge::{DiskSample, HangDetector, PROBE_AFTER};
+use self::detector::{DiskSample, HangDetector, PROBE_AFTER};
 use crate::{
     cluster::leadership::hand_over,
     platform::disk_calls::DiskCalls,

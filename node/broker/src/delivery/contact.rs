@@ -33,7 +33,7 @@ enum HeartbeatKind {
 
 #[derive(Debug, Default)]
 struct SignsOfLife {
-    habit: HeartbeatKind,
+    heartbeat_kind: HeartbeatKind,
     heard: Option<Instant>,
     /// `sent` is the number of the last delivery that was sent. `reached` is the number of the last delivery that has
     /// reached the worker.
@@ -56,7 +56,7 @@ impl SignsOfLife {
     /// detected in the group's state: a delivery has ended, and none has timed out.
     fn follow_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
-        if self.habit == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
+        if self.heartbeat_kind == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
             self.hear(now);
         }
     }
@@ -74,21 +74,21 @@ impl WorkerContact {
     pub(super) fn note_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
         signs.spoke = Some(now);
-        if signs.habit == HeartbeatKind::Silent
+        if signs.heartbeat_kind == HeartbeatKind::Silent
             && signs
                 .heard
                 .is_some_and(|last| PING_PAUSES.contains(&(now - last)))
         {
-            signs.habit = HeartbeatKind::Pings;
+            signs.heartbeat_kind = HeartbeatKind::Pings;
         }
-        if signs.habit != HeartbeatKind::Confirms {
+        if signs.heartbeat_kind != HeartbeatKind::Confirms {
             signs.hear(now);
         }
     }
 
     pub(super) fn note_taken(&self, now: Instant) {
         let mut signs = self.signs.lock();
-        (signs.habit, signs.spoke) = (HeartbeatKind::Confirms, Some(now));
+        (signs.heartbeat_kind, signs.spoke) = (HeartbeatKind::Confirms, Some(now));
         signs.hear(now);
     }
 
@@ -103,7 +103,7 @@ impl WorkerContact {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
         signs.sent = last;
-        let lasting = if signs.habit == HeartbeatKind::Confirms {
+        let lasting = if signs.heartbeat_kind == HeartbeatKind::Confirms {
             CONFIRMED_FOR
         } else {
             PINGED_FOR
@@ -121,7 +121,7 @@ impl WorkerContact {
     pub(super) fn reached(&self, oldest: u64, ended: EndedDeliveries, now: Instant) -> Option<u64> {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
-        match signs.habit {
+        match signs.heartbeat_kind {
             HeartbeatKind::Silent => None,
             // The worker has received its oldest job, and that job's handler may be blocking the worker's process.
             // Return none of the worker's jobs to the group, because the worker would still run them later.

@@ -134,7 +134,7 @@ impl Replica {
                 // topic of the same name, and its offset then belongs to a different job.
                 view.errors
                     .last()?
-                    .filter(|_| job.id.as_ref() == Some(&view.record.id))
+                    .filter(|_| job.id.as_ref() == Some(&view.details.id))
             };
             let offsets: Vec<_> = jobs.iter().map(note_of).collect();
             let wanted = offsets.iter().flatten().copied().collect();

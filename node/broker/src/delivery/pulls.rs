@@ -14,9 +14,9 @@ use wiber_protocol::{
     rpc::PublishOutcome,
     work_op::{Parting, WorkAction},
 };
-use wiber_state::{Key, ChoiceLimits};
+use wiber_state::{ChoiceLimits, Key};
 
-use super::{Job, jobs::JobReader, prospect::DeliveryForecast};
+use super::{Job, forecast::DeliveryForecast, jobs::JobReader};
 use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, replica::Replica};
 
 /// At most this many waiting pulls of a group watch for new records at the same time. The other pulls wait for their
@@ -148,13 +148,13 @@ impl Replica {
                 .map(|_| None)
                 .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
         };
-        let prospect = DeliveryForecast::of(self, &state, key, group, ChoiceLimits::records(1, 0));
-        let is_worthwhile = prospect.has_work()
-            || prospect.plan.is_unfinished
-            || group.has_overdue(prospect.now_ms)
-            || (knows_steps && group.has_set_aside(prospect.now_ms))
-            || group.overlooks_pulls(prospect.now_ms)
-            || prospect.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH;
-        Ok((!is_worthwhile).then_some(prospect))
+        let forecast = DeliveryForecast::of(self, &state, key, group, ChoiceLimits::records(1, 0));
+        let is_worthwhile = forecast.has_work()
+            || forecast.plan.is_unfinished
+            || group.has_overdue(forecast.now_ms)
+            || (knows_steps && group.has_set_aside(forecast.now_ms))
+            || group.overlooks_pulls(forecast.now_ms)
+            || forecast.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH;
+        Ok((!is_worthwhile).then_some(forecast))
     }
 }

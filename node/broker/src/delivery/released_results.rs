@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Committed, JobView, Signal, State, StoredResult};
 
-use super::records::DetailLevel;
+use super::job_details::DetailLevel;
 use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
 
 /// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
@@ -64,7 +64,7 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let is_missing = match view.result {
         StoredResult::Released(_) => false,
         StoredResult::NoRoom | StoredResult::Note(_) | StoredResult::EmptyNote(_) => true,
-        StoredResult::None => view.is_enqueued && view.record.state == JobStatus::Done,
+        StoredResult::None => view.is_enqueued && view.details.state == JobStatus::Done,
     };
     let has_own = state
         .released_result(queue, id)
@@ -108,7 +108,7 @@ impl Replica {
             return Ok(None);
         };
         let mut record = job.result.clone().unwrap_or_else(|| {
-            let ended_us = job.view.record.ended_ms.unwrap_or(0) * 1_000;
+            let ended_us = job.view.details.ended_ms.unwrap_or(0) * 1_000;
             let (name, value, body) = job
                 .missing_result()
                 .map_or((HEADER_CONTENT_TYPE, JSON, NOTHING), |cause| {
@@ -125,7 +125,7 @@ impl Replica {
         });
         let address = Address {
             id: id.to_owned(),
-            offset: job.view.record.offset.unwrap_or(0),
+            offset: job.view.details.offset.unwrap_or(0),
             keep_ms: job.view.keep_result_ms,
         };
         to_released(&mut record, queue, address);
@@ -174,7 +174,7 @@ impl ResultFeed {
     /// change.
     fn look(&mut self) -> Option<u64> {
         let state = self.replica.state.read();
-        let job = newest(&state, &self.queue, &self.id).map(|view| view.record);
+        let job = newest(&state, &self.queue, &self.id).map(|view| view.details);
         let (serial, is_done) = job.map_or((None, false), |job| (job.serial, job.state == JobStatus::Done));
         self.listener.forget(0, self.signal.take());
         if let Some(serial) = serial {

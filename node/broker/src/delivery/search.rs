@@ -11,7 +11,7 @@ use wiber_protocol::job::{JobFilter, JobPage, JobRef};
 use wiber_state::{JobView, Key, SearchPosition, SearchStep, Signal, State};
 
 use self::matcher::Matcher;
-use super::records::{DetailLevel, LoadedJob};
+use super::job_details::{DetailLevel, LoadedJob};
 use crate::{
     applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
 };
@@ -57,7 +57,7 @@ impl Replica {
                         next = Some(before);
                         break;
                     }
-                    page.jobs.push(job.into_record(DetailLevel::Listed));
+                    page.jobs.push(job.into_details(DetailLevel::Listed));
                 }
                 before = behind;
             }
@@ -153,7 +153,7 @@ impl Replica {
                 .search_step(queue, &JobFilter::default(), ([end, 0, 0], STEP_JOBS))
                 .await?;
             if let Some(read) = self.older_ids.lock().get_mut(&name) {
-                let records = found.iter().map(|(job, _)| &job.view.record);
+                let records = found.iter().map(|(job, _)| &job.view.details);
                 read.serials
                     .extend(records.filter_map(|job| Some((Signal::of_id(queue, &job.id), job.serial?))));
                 read.unread_below = read.unread_below.min(next.map_or(0, |[offset, ..]| offset));

@@ -20,7 +20,7 @@ use tokio::{
 use wiber_protocol::job::{JobRef, JobStatus};
 use wiber_state::{JobView, Key, Signal, State};
 
-use super::records::{DetailLevel, LoadedJob};
+use super::job_details::{DetailLevel, LoadedJob};
 use crate::{
     applied::job_signals::Listener,
     platform::pauses::share_thread,
@@ -96,13 +96,13 @@ impl Wait {
         let group = group_of(state, &self.queue);
         if self.group.is_some() && self.group != group {
             let mut deleted = JobView::default();
-            (deleted.record.id, deleted.record.serial) = (self.job.id.clone(), self.job.serial);
-            (deleted.record.state, deleted.record.error) =
+            (deleted.details.id, deleted.details.serial) = (self.job.id.clone(), self.job.serial);
+            (deleted.details.state, deleted.details.error) =
                 (JobStatus::Cancelled, Some("the queue was deleted".to_owned()));
             return WaitCheck::End(Some(deleted.into()));
         }
         match state.job(&self.queue, &self.job, state.clock_ms) {
-            Some(view) if self.owner.is_some() && self.owner != view.record.user => WaitCheck::End(None),
+            Some(view) if self.owner.is_some() && self.owner != view.details.user => WaitCheck::End(None),
             Some(JobView { record, .. }) if !record.state.has_ended() => {
                 (self.job, self.group) = (
                     JobRef {
@@ -113,7 +113,7 @@ impl Wait {
                 );
                 WaitCheck::Sleep(Signal::of_end(&self.queue, record.serial.unwrap_or(0)))
             }
-            Some(view) if self.is_confirmed || view.record.state == JobStatus::Done => {
+            Some(view) if self.is_confirmed || view.details.state == JobStatus::Done => {
                 WaitCheck::End(Some(view.into()))
             }
             _ if !self.is_confirmed || self.searched_group != group => WaitCheck::Unconfirmed,

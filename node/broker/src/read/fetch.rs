@@ -4,6 +4,7 @@
 //!
 //! Entries in memory are read at once. Files are read on the blocking pool.
 
+mod collector;
 mod matching;
 mod page;
 mod pattern_start;
@@ -11,7 +12,6 @@ mod places;
 mod retained;
 mod search;
 mod seek;
-mod sieve;
 
 use std::{io, time::Duration};
 
@@ -22,6 +22,7 @@ use wiber_protocol::{codec::DecodeError, entry::Entry};
 use wiber_state::{Committed, Position, Query, Selection, Start, State, expand, expand_each};
 use wiber_storage::Log;
 
+pub(crate) use self::collector::Needle;
 use self::page::Page;
 use super::live::LiveReader;
 use crate::{
@@ -31,7 +32,6 @@ use crate::{
 
 pub(crate) use matching::LogPlace;
 pub(crate) use retained::may_have_expired;
-pub(crate) use sieve::Needle;
 
 /// Maximum number of log entries that one search in the index returns.
 const POSITIONS: usize = 256;

@@ -71,7 +71,7 @@ fn other_words(replica: &Replica) -> Option<TimingWarning> {
 
 /// Returns a warning for each problem with this node's timeouts: its flushes are too slow, a voter answers too slowly,
 /// or other nodes have a different `network` setting.
-pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarning> {
+pub fn timing_warnings(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarning> {
     let timings = replica.timings;
     let mut found: Vec<TimingWarning> = other_words(replica).into_iter().collect();
     let flush = Duration::from_micros(flushes.fsync_p50_us);
@@ -110,7 +110,7 @@ pub async fn run(replica: Arc<Replica>) {
     let mut logged = BTreeSet::new();
     loop {
         replica.await_period(CHECK_INTERVAL).await;
-        for TimingWarning { warning, measured } in misfits(&replica, &replica.log.log().stats()) {
+        for TimingWarning { warning, measured } in timing_warnings(&replica, &replica.log.log().stats()) {
             if logged.insert(warning.clone()) {
                 tracing::warn!(target: "node", "{warning} ({measured})");
             }

@@ -202,7 +202,7 @@ impl StatusBoard {
         status.warnings.extend(limits.map(|(_, warning)| warning));
         status.warnings.extend(replica.histories.warning());
         status.warnings.extend(replica.why_no_leader());
-        let slow = slowness::misfits(replica, &figures).into_iter();
+        let slow = slowness::timing_warnings(replica, &figures).into_iter();
         status.warnings.extend(slow.map(|slow| slow.warning));
         if replica.majority_lost.load(Ordering::Relaxed) {
             let name = &self.local.member.name;

@@ -20,7 +20,7 @@ use super::{Session, writing::step_record};
 use crate::{
     broker::Route,
     budget::output::Account,
-    delivery::{letter::header, records::DetailLevel},
+    delivery::{job_details::DetailLevel, letter::header},
     read::fetch::FetchError,
     refusal::{AccessError, GroupRefusal},
     replica::Replica,
@@ -53,7 +53,7 @@ impl Session {
                 let serial = replica
                     .find_job(queue, job)
                     .await?
-                    .and_then(|view| view.record.serial);
+                    .and_then(|view| view.details.serial);
                 (replica, serial, None)
             }
             StepsOf::Receipt(text) => {
@@ -165,7 +165,7 @@ impl Session {
             }
             let loaded = replica.load_jobs(&queue, views, DetailLevel::End).await?;
             for (child, job) in shown.into_iter().zip(loaded) {
-                complete(child, job.into_record(DetailLevel::End));
+                complete(child, job.into_details(DetailLevel::End));
             }
         }
         Ok(Some(page))
@@ -184,8 +184,8 @@ impl Session {
         self.check_owner(&view, of_others)?;
         let op = SignalOp {
             queue: queue.into(),
-            serial: view.record.serial.unwrap_or(0),
-            id: view.record.id,
+            serial: view.details.serial.unwrap_or(0),
+            id: view.details.id,
             name: signal.name,
         };
         let stamper = self.broker.stamper();

@@ -285,7 +285,7 @@ impl Writer {
         let (key, receipt) = self.receipt(group, receipt).await?;
         let error = match &verdict {
             Verdict::Nack { error, .. } | Verdict::Reject { error }
-                if key.is_queue() && self.session.broker.has_job_records() =>
+                if key.is_queue() && self.session.broker.keeps_job_details() =>
             {
                 error.clone()
             }

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 use wiber_protocol::line::{GroupName, JobsCommand};
 
-use super::pulse::PauseMeter;
+use super::pause_meter::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
 /// For 5 ms after a confirmation, the node takes further jobs for confirmed.

@@ -9,7 +9,7 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use wiber_protocol::line::RecordDetails;
 
-use super::pulse::Moment;
+use super::pause_meter::Moment;
 use crate::{Group, WorkError};
 
 /// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.

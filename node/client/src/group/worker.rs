@@ -19,7 +19,7 @@ pub use self::handler::{JobError, JobResults};
 use super::{
     holding::HoldState,
     member::WorkerTerms,
-    pulse::{Moment, PauseMeter},
+    pause_meter::{Moment, PauseMeter},
     work::{Group, GroupSetup, WorkError, millis},
 };
 use crate::{

@@ -12,7 +12,7 @@ use wiber_protocol::{
 use super::ReplyError;
 use crate::{
     AckError, Client, DEFAULT_MAX_RUN, Detailed, GroupOptions, Lease, MemberEvent, MemberHandle,
-    PublishError, Refusal, group::pulse::PauseMeter,
+    PublishError, Refusal, group::pause_meter::PauseMeter,
 };
 
 /// Why [`Client::serve`] ended.

@@ -115,12 +115,15 @@ impl Reader<'_> {
         let batch = self.batch.take()?;
         let is_complete = batch.is_complete();
         match (step, batch.parts.into_iter().collect()) {
-            (Err(answer), _) | (_, Err(answer)) => self.step(PendingReply::Line(answer)).await,
+            (Err(answer), _) | (_, Err(answer)) => self.reply(PendingReply::Line(answer)).await,
             (Ok(step), Ok(messages)) if is_complete => {
                 self.writer.add_step(*step, messages);
                 self.submit_if_full().await
             }
-            _ => self.step(PendingReply::line(Reply::BatchRefused { id: "-" })).await,
+            _ => {
+                self.reply(PendingReply::line(Reply::BatchRefused { id: "-" }))
+                    .await
+            }
         }
     }
 
@@ -131,7 +134,7 @@ impl Reader<'_> {
         };
         batch.is_announced = true;
         let count = batch.count as u64;
-        self.step(PendingReply::line(Reply::Batch { count })).await
+        self.reply(PendingReply::line(Reply::Batch { count })).await
     }
 
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
@@ -149,7 +152,7 @@ impl Reader<'_> {
                 self.writer.publish(message);
                 self.submit_if_full().await
             }
-            (None, Err(answer)) => self.step(PendingReply::Line(answer)).await,
+            (None, Err(answer)) => self.reply(PendingReply::Line(answer)).await,
         }
     }
 
@@ -174,7 +177,9 @@ impl Reader<'_> {
         let mut finish = match batch.finish.transpose() {
             Ok(finish) => finish,
             Err(refusal) if is_valid => {
-                return self.step(PendingReply::Line(refusal.repeat(batch.parts.len()))).await;
+                return self
+                    .reply(PendingReply::Line(refusal.repeat(batch.parts.len())))
+                    .await;
             }
             Err(_) => None,
         };
@@ -198,7 +203,7 @@ impl Reader<'_> {
                 let id = message.id().unwrap_or("-");
                 PendingReply::line(Reply::BatchRefused { id })
             });
-            self.step(answer).await?;
+            self.reply(answer).await?;
         }
         Some(())
     }

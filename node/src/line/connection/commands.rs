@@ -12,7 +12,7 @@ use wiber_protocol::{
     work::receipt_offset,
 };
 
-use super::{Awaited, PENDING_STEPS, Reader};
+use super::{Awaited, PENDING_REPLIES, Reader};
 use crate::line::{
     order::{AwaitedReplies, PendingEffect},
     refusals,
@@ -41,7 +41,7 @@ impl Reader<'_> {
             if is_first || self.batch.is_some() {
                 return self.end_with(answer).await;
             }
-            return more(self.step(answer).await);
+            return more(self.reply(answer).await);
         };
         if is_first && looks_like_http(&text) {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
@@ -55,7 +55,7 @@ impl Reader<'_> {
             _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => return self.give_up(error).await,
             Err(CommandError::Line(error)) => {
-                return more(self.step(PendingReply::Line(error_line(error))).await);
+                return more(self.reply(PendingReply::Line(error_line(error))).await);
             }
             Ok(Request::Command(command)) => (command, false),
             Ok(Request::CancelOwn(change)) => (Command::Topic(change), true),
@@ -70,11 +70,11 @@ impl Reader<'_> {
                 let checked = self.writer.message(publish).await;
                 self.begin_message(checked, body_bytes, lines).await
             }
-            Command::Quit => finish(self.step(PendingReply::Quit).await),
+            Command::Quit => finish(self.reply(PendingReply::Quit).await),
             command => {
-                let turn = PendingEffect::of(&command);
+                let effect = PendingEffect::of(&command);
                 let taken = self.command(command, &text, only_own).await;
-                self.note_turn(turn);
+                self.note_effect(effect);
                 more(taken)
             }
         }
@@ -129,11 +129,11 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Notes the turn of the last command. If that is still in the writer, it belongs to the next step.
-    pub(super) fn note_turn(&mut self, turn: Option<PendingEffect>) {
-        if let Some(turn) = turn {
+    /// Notes the effect of the last command. If that is still in the writer, it belongs to the next reply.
+    pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
+        if let Some(effect) = effect {
             self.order
-                .note(self.sent_steps + u64::from(!self.writer.is_empty()), turn);
+                .note(self.queued_replies + u64::from(!self.writer.is_empty()), effect);
         }
     }
 
@@ -144,7 +144,7 @@ impl Reader<'_> {
             self.await_answers().await?;
         }
         let any = Some(PendingEffect::Any);
-        let (turn, step) = match request {
+        let (effect, reply) = match request {
             Request::ReadBefore(..) | Request::Subscribe(..) => (any, PendingReply::Command(text.into())),
             Request::Job(request) => (PendingEffect::of_job(&request), PendingReply::Job(request)),
             Request::Jobs(command) => (any, PendingReply::Jobs(command)),
@@ -175,8 +175,8 @@ impl Reader<'_> {
                 unreachable!("`line` takes the requests that may use the writer")
             }
         };
-        self.step(step).await?;
-        self.note_turn(turn);
+        self.reply(reply).await?;
+        self.note_effect(effect);
         Some(())
     }
 
@@ -186,7 +186,7 @@ impl Reader<'_> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
-                    .step(PendingReply::Line(answer_line(self.limits().long_text())))
+                    .reply(PendingReply::Line(answer_line(self.limits().long_text())))
                     .await;
             }
             Command::Pub {
@@ -246,7 +246,7 @@ impl Reader<'_> {
         };
         match written {
             Ok(()) => self.submit_if_full().await,
-            Err(error) => self.step(PendingReply::Line(refusals::write(error))).await,
+            Err(error) => self.reply(PendingReply::Line(refusals::write(error))).await,
         }
     }
 
@@ -254,14 +254,14 @@ impl Reader<'_> {
     async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
         self.submit().await?;
         // A client that does not read its answers must not hold jobs.
-        let is_next = self.steps.capacity() + 1 >= PENDING_STEPS;
+        let is_next = self.replies.capacity() + 1 >= PENDING_REPLIES;
         let begun = if is_next {
             self.session.begin_pull(&key, max).await
         } else {
             None
         };
         match begun {
-            Some(begun) => self.step(PendingReply::Pull(Box::new((begun, wait_ms)))).await,
+            Some(begun) => self.reply(PendingReply::Pull(Box::new((begun, wait_ms)))).await,
             None => self.ask(text).await,
         }
     }
@@ -278,9 +278,9 @@ impl Reader<'_> {
                 }
                 more(self.take_done(Ok(finish), with).await)
             }
-            Some(Awaited::Value(mut step, with)) => {
-                step.value = body;
-                more(Box::pin(self.open_step(Ok(step), with)).await)
+            Some(Awaited::Value(mut reply, with)) => {
+                reply.value = body;
+                more(Box::pin(self.open_step(Ok(reply), with)).await)
             }
             // This cannot happen: the splitter returns a body only if one is expected.
             None => Next::Drop,
@@ -317,13 +317,13 @@ impl Reader<'_> {
         if text.len() > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
-        self.step(PendingReply::Command(text.into())).await
+        self.reply(PendingReply::Command(text.into())).await
     }
 
-    /// Waits until the responder has answered all earlier commands. It has when it has taken an empty step.
+    /// Waits until the responder has answered all earlier commands. It has when it has taken an empty reply.
     pub(super) async fn await_answers(&mut self) -> Option<()> {
-        self.step(PendingReply::Line(Vec::new())).await?;
-        self.steps.reserve_many(PENDING_STEPS).await.ok().map(drop)
+        self.reply(PendingReply::Line(Vec::new())).await?;
+        self.replies.reserve_many(PENDING_REPLIES).await.ok().map(drop)
     }
 
     pub(super) async fn submit_if_full(&mut self) -> Option<()> {
@@ -333,11 +333,11 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Submits the collected records, then gives the next command's `step` to the responder.
-    pub(super) async fn step(&mut self, step: PendingReply) -> Option<()> {
+    /// Submits the collected records, then gives the next command's `reply` to the responder.
+    pub(super) async fn reply(&mut self, reply: PendingReply) -> Option<()> {
         self.submit().await?;
-        self.sent_steps += 1;
-        self.steps.send(step).await.ok()
+        self.queued_replies += 1;
+        self.replies.send(reply).await.ok()
     }
 
     /// Submits the collected records. The responder answers the client when the results are known.
@@ -345,10 +345,10 @@ impl Reader<'_> {
         if !self.writer.is_empty() {
             // If the client does not read its answers, the responder's queue fills up, and the node stops reading from
             // the client.
-            let place = self.steps.reserve().await.ok()?;
+            let place = self.replies.reserve().await.ok()?;
             let submitted = self.writer.submit().await?;
             place.send(PendingReply::Publish(submitted, std::mem::take(&mut self.heads)));
-            self.sent_steps += 1;
+            self.queued_replies += 1;
         }
         Some(())
     }
@@ -360,7 +360,7 @@ impl Reader<'_> {
     /// Refuses an open batch, sends a last answer and ends the connection.
     pub(super) async fn end_with(&mut self, answer: PendingReply) -> Next {
         match self.close_batch().await {
-            Some(()) => finish(self.step(answer).await),
+            Some(()) => finish(self.reply(answer).await),
             None => Next::Drop,
         }
     }

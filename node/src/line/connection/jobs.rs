@@ -82,14 +82,14 @@ impl Reader<'_> {
                 return Box::pin(self.give_up(LineError::NOT_IN_BATCH)).await;
             }
             Err(wrong) if has_verb("FAIL") => {
-                return more(self.step(PendingReply::Line(error_line(wrong.error))).await);
+                return more(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
             // Messages may follow a `DONE` or a `STEP`, and they must not be stored one by one.
             Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
             Ok(write) => write,
         };
         let like = counterpart(&write);
-        let turn = PendingEffect::of(&like);
+        let effect = PendingEffect::of(&like);
         if self.await_turn(&like).await.is_none() {
             return Next::Drop;
         }
@@ -106,9 +106,9 @@ impl Reader<'_> {
             JobWrite::Fail(fail) | JobWrite::FailInJoin(fail, _) => {
                 let taken = match self.writer.fail(fail, join).await {
                     Ok(()) => self.submit_if_full().await,
-                    Err(error) => self.step(PendingReply::Line(refusals::write(error))).await,
+                    Err(error) => self.reply(PendingReply::Line(refusals::write(error))).await,
                 };
-                self.note_turn(turn);
+                self.note_effect(effect);
                 more(taken)
             }
             _ => Box::pin(self.give_up(LineError::Unknown)).await,
@@ -162,7 +162,7 @@ impl Reader<'_> {
                 self.writer.acknowledge(finish);
                 self.submit_if_full().await?;
             }
-            (Err(refusal), None) => self.step(PendingReply::Line(refusal)).await?,
+            (Err(refusal), None) => self.reply(PendingReply::Line(refusal)).await?,
         }
         Some(())
     }

@@ -155,7 +155,7 @@ impl State {
             }
             (Part::Stage(piece), false) => self.stage(token, piece.len())?.staged.push(piece),
             (Part::Open, false) => self.open_restored(origin, token)?,
-            (Part::Chore(id), true) => self.jobs.joins.edit(id, Join::release_chore),
+            (Part::Chore(id), true) => self.jobs.joins.edit(id, Join::release_task),
             (Part::Delayed { due, content, card }, true) => {
                 require(
                     record.extras().may_wait() && self.delayed.get(name, &record.id).is_none(),

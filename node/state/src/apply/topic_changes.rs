@@ -153,10 +153,10 @@ impl State {
         };
         if let Some(view) = self
             .known_job(name, &job, self.clock_ms)
-            .filter(|view| view.record.id == id)
+            .filter(|view| view.details.id == id)
         {
             return Some(
-                view.record
+                view.details
                     .offset
                     .map_or(Whereabouts::Cancelled, |offset| Whereabouts::Stored { offset }),
             );

@@ -26,7 +26,7 @@ pub(crate) use self::letters::is_pinned;
 use self::{
     by_filter::ByFilter,
     filters::Filters,
-    summary::{BUSY, SummaryRow, PUSHING, Summary, WITH_MEMBERS},
+    summary::{BUSY, PUSHING, Summary, SummaryRow, WITH_MEMBERS},
 };
 use super::{
     compat::FormatRules,
@@ -238,12 +238,12 @@ impl Consumers {
         self.summary
             .update(&key, SummaryRow::default(), SummaryRow::of(&key, &consumer));
         self.count(&key, &consumer, true);
-        self.report(&key, consumer.era, Report::Opened);
+        self.report(&key, consumer.format_rules, Report::Opened);
         self.all.insert(key, Arc::new(consumer));
     }
 
-    fn report(&mut self, key: &Key, era: FormatRules, report: Report) {
-        if key.is_queue() && era.records_jobs() {
+    fn report(&mut self, key: &Key, format_rules: FormatRules, report: Report) {
+        if key.is_queue() && format_rules.keeps_cards() {
             self.reports.push((key.topic.clone(), report));
         }
     }
@@ -256,7 +256,7 @@ impl Consumers {
         self.summary
             .update(key, SummaryRow::of(key, &consumer), SummaryRow::default());
         self.count(key, &consumer, false);
-        self.report(key, consumer.era, Report::Closed);
+        self.report(key, consumer.format_rules, Report::Closed);
         if consumer.ledger.is_some() {
             self.ended.push((key.clone(), Ended::Interest, Vec::new()));
         }
@@ -305,7 +305,7 @@ impl Consumers {
                 log_index: env.now.log_index,
 
                 room,
-                has_records: key.is_queue() && consumer.era.records_jobs(),
+                has_cards: key.is_queue() && consumer.format_rules.keeps_cards(),
                 woken,
             };
             let result = change(consumer, &mut context);

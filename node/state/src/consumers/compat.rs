@@ -10,11 +10,11 @@ use crate::{
     now::Format,
 };
 
-/// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next era.
+/// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FormatRules {
     /// In log format 2, this engine runs only NATS consumers. A consumer that is not replicated always stays in this
-    /// era.
+    /// format.
     #[default]
     Format2,
     Format3,
@@ -40,7 +40,7 @@ impl FormatRules {
         self >= Self::Format3
     }
 
-    /// Removes the fields that this era does not store.
+    /// Removes the fields that this format does not store.
     pub(crate) fn reduce(self, job: &mut Pending) {
         if !self.has_receipts() {
             (job.delivery, job.failure) = (0, None);
@@ -111,7 +111,7 @@ impl FormatRules {
     }
 
     /// Whether each job of a queue has a card.
-    pub(crate) fn records_jobs(self) -> bool {
+    pub(crate) fn keeps_cards(self) -> bool {
         self >= Self::Format5
     }
 

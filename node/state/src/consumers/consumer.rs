@@ -49,7 +49,7 @@ pub struct Consumer {
     /// The log entry that last defined the consumer.
     pub revision: u64,
     pub definition: Arc<ConsumerDefinition>,
-    pub(super) era: FormatRules,
+    pub(super) format_rules: FormatRules,
     /// The time of a NATS consumer's last use, or of a group's last pull, by the replicated clock.
     pub active_ms: u64,
     pub(super) pace: DeliveryTiming,
@@ -94,7 +94,7 @@ impl Consumer {
     /// Creates a consumer without a ledger.
     pub(super) fn of_kind(
         kind: Kind,
-        era: FormatRules,
+        format_rules: FormatRules,
         id: u64,
         definition: Arc<ConsumerDefinition>,
         start: ConsumerStart,
@@ -105,11 +105,11 @@ impl Consumer {
             id,
             kind,
             revision: id,
-            era,
+            format_rules,
             active_ms: 0,
             pace: DeliveryTiming::default(),
-            backlog: Backlog::new(kind, era, definition.clone(), start),
-            pending: PendingJobs::new(era, definition.max_deliveries()),
+            backlog: Backlog::new(kind, format_rules, definition.clone(), start),
+            pending: PendingJobs::new(format_rules, definition.max_deliveries()),
             holders: Holders::default(),
             ledger: None,
             marks: DeadLetterMarks::default(),
@@ -181,7 +181,7 @@ impl Consumer {
     pub(super) fn load(&self) -> Load {
         let (tally, retries_apart) = (
             self.pending.tally(),
-            self.kind == Kind::Group && self.era.counts_jobs(),
+            self.kind == Kind::Group && self.format_rules.counts_jobs(),
         );
         let retrying = if retries_apart {
             tally.of(JobState::Retrying)

@@ -30,7 +30,7 @@ pub(crate) struct Context<'a> {
     pub log_index: u64,
     pub room: SharedCapacity,
     /// Whether the consumer is a queue's group and its jobs have cards.
-    pub has_records: bool,
+    pub has_cards: bool,
     /// The tokens of the members to wake after the entry, for example because they have received jobs.
     pub woken: &'a mut Vec<u64>,
 }

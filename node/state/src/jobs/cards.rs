@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     card::{Card, Slot},
-    finder::IdIndex,
+    id_index::IdIndex,
     page::{Page, PageTimers},
 };
 use crate::{invariant::Invariant, journal::Journaled, mutant, sorted::reindex};
@@ -268,7 +268,8 @@ impl Cards {
             page.set(slot, Some(&card));
             Some((old, card))
         })??;
-        self.indexes.follow_card(slot, old, IndexedValues::of(number, &card));
+        self.indexes
+            .follow_card(slot, old, IndexedValues::of(number, &card));
         Some(card)
     }
 

@@ -1,4 +1,4 @@
-//! The joins of all jobs: the children of each join, and how each child has ended. A *chore* is work on a join's
+//! The joins of all jobs: the children of each join, and how each child has ended. A *task* is work on a join's
 //! children that may take several log entries.
 //!
 //! A join stores the state of each child itself, because a child's card can be purged while the parent sleeps. A join
@@ -42,7 +42,7 @@ pub(crate) struct Join {
     pub is_complete: bool,
     /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
-    pub chore: Option<JoinTask>,
+    pub task: Option<JoinTask>,
     pub outcome: Outcome,
 }
 
@@ -70,8 +70,8 @@ pub(crate) enum Phase {
 
 /// Background work on a join, which may span several log entries.
 ///
-/// When the parent ends or is retried, the chore updates each child. `next` is the position of the next child to
-/// update. After the last child, the chore removes the join if the parent is gone. Otherwise it wakes the parent if all
+/// When the parent ends or is retried, the task updates each child. `next` is the position of the next child to
+/// update. After the last child, the task removes the join if the parent is gone. Otherwise it wakes the parent if all
 /// children have ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JoinTask {
@@ -135,7 +135,7 @@ impl Wire for Join {
             self.is_listed,
             self.is_complete,
             self.is_detached,
-            self.chore
+            self.task
         );
         if has_outcome {
             put!(out, self.outcome);
@@ -152,7 +152,7 @@ impl Wire for Join {
             is_listed: reader.get(what)?,
             is_complete: reader.get(what)?,
             is_detached: reader.get(what)?,
-            chore: reader.get(what)?,
+            task: reader.get(what)?,
             outcome: if byte < HAS_OUTCOME {
                 Outcome::default()
             } else {
@@ -166,8 +166,8 @@ impl Wire for Join {
 pub(crate) struct Joins {
     pub(super) all: Journaled<u64, Join>,
     pub(super) pages: Pages,
-    /// `(due time, join id)` for each join that has a chore.
-    chores: BTreeSet<(u64, u64)>,
+    /// `(due time, join id)` for each join that has a task.
+    tasks: BTreeSet<(u64, u64)>,
     children: u64,
     open_children: u64,
     keyed: KeyedChildCounts,
@@ -217,21 +217,21 @@ impl Child {
 }
 
 impl JoinTask {
-    /// The `due_ms` of a restored chore that must not run until the groups have been restored too.
+    /// The `due_ms` of a restored task that must not run until the groups have been restored too.
     pub(crate) const HELD: u64 = u64::MAX;
 }
 
 impl Join {
-    pub(crate) fn release_chore(&mut self) {
-        if let Some(chore) = self.chore.as_mut().filter(|chore| chore.due_ms == JoinTask::HELD) {
-            chore.due_ms = 0;
+    pub(crate) fn release_task(&mut self) {
+        if let Some(task) = self.task.as_mut().filter(|task| task.due_ms == JoinTask::HELD) {
+            task.due_ms = 0;
         }
     }
 
     /// Returns whether all children have ended, and no dead one is about to be retried.
     pub(crate) fn has_all_ends(&self) -> bool {
         self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
-            && self.chore.is_none_or(|chore| chore.next >= self.counts.total)
+            && self.task.is_none_or(|task| task.next >= self.counts.total)
     }
 
     /// Returns whether the parent has received the children's outcomes. The join then ignores later retries of a child.
@@ -250,10 +250,10 @@ impl Join {
         self.phase == Phase::Open && !self.is_detached
     }
 
-    /// Schedules a chore that visits no child, and only wakes the parent or removes the join. Does nothing if a chore
+    /// Schedules a task that visits no child, and only wakes the parent or removes the join. Does nothing if a task
     /// exists.
     pub(crate) fn conclude(&mut self) {
-        self.chore.get_or_insert(JoinTask {
+        self.task.get_or_insert(JoinTask {
             next: self.counts.total,
             due_ms: 0,
         });
@@ -273,7 +273,7 @@ impl Joins {
     }
 
     fn follow(&mut self, id: u64, old: Join, new: Join) {
-        let due_ms = |of: Join| of.chore.map(|chore| chore.due_ms);
+        let due_ms = |of: Join| of.task.map(|task| task.due_ms);
         let open = |of: Join| {
             if of.phase == Phase::Open {
                 of.counts.total
@@ -281,7 +281,7 @@ impl Joins {
                 0
             }
         };
-        reindex(&mut self.chores, &id, due_ms(old), due_ms(new));
+        reindex(&mut self.tasks, &id, due_ms(old), due_ms(new));
         self.children = self.children + new.counts.total - old.counts.total;
         self.open_children = self.open_children + open(new) - open(old);
     }
@@ -305,9 +305,12 @@ impl Joins {
         self.keyed.0.contains_key(&number)
     }
 
-    /// Returns `(due time, join id)` of the earliest chore.
-    pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
-        self.chores.first().copied().filter(|(ms, _)| *ms != JoinTask::HELD)
+    /// Returns `(due time, join id)` of the earliest task.
+    pub(crate) fn first_task(&self) -> Option<(u64, u64)> {
+        self.tasks
+            .first()
+            .copied()
+            .filter(|(ms, _)| *ms != JoinTask::HELD)
     }
 
     /// Returns `(position, child)` for the children of the join `id`, starting at the position `from`.
@@ -395,7 +398,7 @@ impl Joins {
         }
     }
 
-    /// Records that the parent job of the join `id` has entered `phase`. Schedules a chore if the children must be
+    /// Records that the parent job of the join `id` has entered `phase`. Schedules a task if the children must be
     /// updated or the join must be removed.
     pub(crate) fn note_parent(&mut self, id: u64, phase: Phase) {
         self.edit(id, |join| {
@@ -403,10 +406,10 @@ impl Joins {
             let kept = join.keeps_children();
             join.phase = phase;
             if retries || kept != join.keeps_children() {
-                join.chore = Some(JoinTask::default());
+                join.task = Some(JoinTask::default());
             } else if phase == Phase::Removed {
                 join.conclude();
-                join.release_chore();
+                join.release_task();
             }
         });
     }

@@ -35,10 +35,10 @@ const EARLY_SHOWN_MS: u64 = 3_600_000;
 pub struct JobView {
     /// The job's description for the client. The caller must still add the data, the result and the full error texts
     /// from the log. If the id is empty, the caller must read it from the job's message.
-    pub record: JobRecord,
+    pub details: JobRecord,
     pub data: Option<JobData>,
     pub result: StoredResult,
-    /// One item for each attempt in `record`: the offset of the note that stores the attempt's error.
+    /// One item for each attempt in `details`: the offset of the note that stores the attempt's error.
     pub errors: Vec<Option<u64>>,
     /// The offset of the job's dead letter, if no error is stored as a note. The letter may contain the tail of the
     /// last error text.
@@ -93,7 +93,7 @@ impl State {
         // The result may be in `results.<queue>` although no card points to it, so also search that topic by id. This
         // happens if the result is older than the register, or was not stored by the job's finish.
         let since_ms = match &known {
-            Some(view) if view.record.state != JobStatus::Done || view.result != StoredResult::None => {
+            Some(view) if view.details.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
@@ -117,7 +117,7 @@ impl State {
             return known;
         };
         let mut view = known.unwrap_or_default();
-        (view.record.id, view.record.state) = (job.id.clone(), JobStatus::Done);
+        (view.details.id, view.details.state) = (job.id.clone(), JobStatus::Done);
         (view.result, view.note_bytes) = (StoredResult::Released(row.offset), row.bytes.into());
         self.jobs.has_queue(queue).then_some(view)
     }
@@ -135,11 +135,11 @@ impl State {
             job.serial.or_else(|| self.serial_of_id(number, &job.id))?,
             now_ms,
         )?;
-        if view.record.id.is_empty() {
-            view.record.id.clone_from(&job.id);
+        if view.details.id.is_empty() {
+            view.details.id.clone_from(&job.id);
         }
         // Compare the id, too: a cluster that was restored from a backup reuses the serials of the jobs that it lost.
-        (job.serial.is_none() || job.id.is_empty() || view.record.id == job.id).then_some(view)
+        (job.serial.is_none() || job.id.is_empty() || view.details.id == job.id).then_some(view)
     }
 
     /// Finds a job by its serial. A job that was delayed can be found by two serials: its original one, and the one
@@ -183,7 +183,7 @@ impl State {
     pub fn job_status(&self, queue: &Arc<str>, offset: u64) -> Option<JobStatus> {
         Some(
             self.job_at(queue, Slot::Offset(offset).serial(), self.clock_ms)?
-                .record
+                .details
                 .state,
         )
     }
@@ -345,14 +345,14 @@ impl State {
         let end = card.end.take().filter(|end| status == end.state.into());
         let text = |label| self.jobs.labels.text(label).map(str::to_owned);
         let moment = |ms: u64| (card.enqueued_ms + ms).cast_signed();
-        let mut record = JobRecord::default();
-        (record.serial, record.offset, record.state) = (Some(card.serial(slot)), slot.offset(), status);
-        (record.name, record.user, record.error) = (text(card.name), text(card.user), open.error);
-        record.enqueued_ms = (!card.id.is_empty()).then(|| moment(0));
-        record.ended_ms = end.as_ref().map(|end| moment(end.date_ms));
-        self.add_progress(&card, &mut record);
+        let mut details = JobRecord::default();
+        (details.serial, details.offset, details.state) = (Some(card.serial(slot)), slot.offset(), status);
+        (details.name, details.user, details.error) = (text(card.name), text(card.user), open.error);
+        details.enqueued_ms = (!card.id.is_empty()).then(|| moment(0));
+        details.ended_ms = end.as_ref().map(|end| moment(end.date_ms));
+        self.add_progress(&card, &mut details);
         for run in &card.runs {
-            let attempt = record.attempts.push_mut(Attempt::default());
+            let attempt = details.attempts.push_mut(Attempt::default());
             attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());
             (attempt.attempt, attempt.worker_version, attempt.started_ms) =
                 (run.attempt, text(run.version), moment(run.start_ms));
@@ -387,10 +387,10 @@ impl State {
         if let StoredResult::Released(offset) = end.result {
             note_bytes += size(&format!("{RESULTS_PREFIX}{}", register.queue), offset);
         }
-        (record.id, record.successor) = (card.id, end.cancellation.successor().map(str::to_owned));
-        record.kill_requested = end.cancellation == Cancellation::Kill;
+        (details.id, details.successor) = (card.id, end.cancellation.successor().map(str::to_owned));
+        details.kill_requested = end.cancellation == Cancellation::Kill;
         JobView {
-            record,
+            details,
             data,
             result: end.result,
             errors,

@@ -1,4 +1,4 @@
-//! Tests the records of jobs. After each entry, the state is checked and replaced by its restored snapshot.
+//! Tests the cards of jobs. After each entry, the state is checked and replaced by its restored snapshot.
 
 mod figures;
 mod keeping;
@@ -236,7 +236,7 @@ impl Case {
     fn steer(&mut self, steering: Steering, ids: &[&str]) -> (u32, u32) {
         let serials = ids
             .iter()
-            .map(|id| self.view(id).unwrap().record.serial.unwrap())
+            .map(|id| self.view(id).unwrap().details.serial.unwrap())
             .collect();
         match self.send(record("q", |extras| {
             extras.job_op = Some(JobOp::Steer { steering, serials }.into());
@@ -261,7 +261,7 @@ impl Case {
     fn states(&self, ids: &str) -> String {
         let states = ids
             .split(' ')
-            .map(|id| self.view(id).map_or("-", |view| view.record.state.word()));
+            .map(|id| self.view(id).map_or("-", |view| view.details.state.word()));
         states.collect::<Vec<_>>().join(" ")
     }
 
@@ -279,7 +279,7 @@ impl Case {
             ids.extend(
                 found
                     .into_iter()
-                    .map(|(view, _)| format!("{:?<1}", view.record.id)),
+                    .map(|(view, _)| format!("{:?<1}", view.details.id)),
             );
         }
         ids.join(" ")
@@ -302,7 +302,7 @@ fn a_record_keeps_the_first_attempt_and_the_last_ten() {
         },
     ));
     let view = case.view("a").unwrap();
-    let numbers: Vec<_> = view.record.attempts.iter().map(|of| of.attempt).collect();
+    let numbers: Vec<_> = view.details.attempts.iter().map(|of| of.attempt).collect();
     assert_eq!(numbers, [1, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
     assert!(view.errors.into_iter().eq(numbers.into_iter().map(Some)));
     assert_eq!(case.records(NOTES_TOPIC), 11);
@@ -322,7 +322,7 @@ fn only_the_answer_that_takes_effect_leaves_its_result() {
     assert_ne!(case.answer(late, Verdict::Ack), dropped);
     assert_eq!(case.answer(late, Verdict::Ack), dropped);
     let view = case.view("a").unwrap();
-    let outcomes: Vec<_> = view.record.attempts.iter().filter_map(|of| of.outcome).collect();
+    let outcomes: Vec<_> = view.details.attempts.iter().filter_map(|of| of.outcome).collect();
     assert_eq!(outcomes, [AttemptOutcome::TimedOut, AttemptOutcome::Done]);
     assert_eq!(view.result, StoredResult::Note(1));
 }
@@ -354,7 +354,7 @@ fn an_id_names_its_newest_job_and_a_serial_keeps_to_its_own() {
     case.send(job_with("a", Some(Terms::default()), Some(5)));
     let first = JobRef {
         id: "a".to_owned(),
-        serial: case.view("a").unwrap().record.serial,
+        serial: case.view("a").unwrap().details.serial,
     };
     case.wait(700_000);
     case.run(Verdict::Ack);
@@ -362,7 +362,7 @@ fn an_id_names_its_newest_job_and_a_serial_keeps_to_its_own() {
     case.wait(700_000);
     assert_eq!(case.states("a"), "waiting");
     assert_eq!(
-        case.state.job("q", &first, 0).unwrap().record.state,
+        case.state.job("q", &first, 0).unwrap().details.state,
         JobStatus::Done
     );
 }
@@ -453,7 +453,7 @@ fn a_search_finds_each_delayed_job_once_although_it_becomes_due_meanwhile() {
         (found, next) = case
             .state
             .search_jobs("q", &JobFilter::default(), (position, 1), case.clock_ms);
-        ids.extend(found.into_iter().map(|(view, _)| view.record.id));
+        ids.extend(found.into_iter().map(|(view, _)| view.details.id));
         case.wait(500);
     }
     assert_eq!(ids, ["d", "a", "b", "c"]);

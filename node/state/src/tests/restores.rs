@@ -210,7 +210,7 @@ fn describe(state: &State, name: &str) -> Vec<String> {
                 job.result == StoredResult::None,
                 job.errors.iter().map(Option::is_some).collect::<Vec<_>>(),
             );
-            format!("{:?} {notes:?} {:?}", job.record, job.due.map(left))
+            format!("{:?} {notes:?} {:?}", job.details, job.due.map(left))
         }));
     }
     lines

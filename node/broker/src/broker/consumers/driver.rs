@@ -19,15 +19,15 @@ use wiber_protocol::{
     record::Record,
     stream_op::{AckPolicy, DeliveryRequest},
 };
-use wiber_state::{Grant, Selector, ChoiceLimits};
+use wiber_state::{ChoiceLimits, Grant, Selector};
 
 use super::{
-    ReceiverDemand, PullEndReason, NatsConsumer, PullDemand,
+    NatsConsumer, PullDemand, PullEndReason, ReceiverDemand,
     grants::{DeliveryError, Grants},
     pace::ReplayPace,
 };
 use crate::{
-    delivery::prospect::DeliveryForecast, jetstream::config::ConsumerConfig, read::fetch::FetchError,
+    delivery::forecast::DeliveryForecast, jetstream::config::ConsumerConfig, read::fetch::FetchError,
     timings::LEADER_TIMEOUT,
 };
 
@@ -56,7 +56,7 @@ type Records = BTreeMap<u64, Option<Record>>;
 struct DeliveryRound {
     /// The total demand of the pulls that had arrived when the plan was made.
     wants: PullDemand,
-    prospect: DeliveryForecast,
+    forecast: DeliveryForecast,
     revision: u64,
     /// The messages that this node expects to be granted if it requests the planned messages.
     grants: Vec<Grant>,
@@ -70,7 +70,7 @@ struct DeliveryRound {
 
 impl DeliveryRound {
     fn request(&self, count: usize) -> DeliveryRequest {
-        let plan = &self.prospect.plan;
+        let plan = &self.forecast.plan;
         DeliveryRequest {
             revision: self.revision,
             skip_to: plan.skip_to,
@@ -196,7 +196,10 @@ impl Driver<'_> {
                 // Pause if the push consumer still has no subscriber. Without the pause, this task would run for every
                 // new subscription to any subject, and there may be thousands per second.
                 let config = served.config().ok_or(DeliveryError::Deleted)?;
-                let is_unbound = matches!(served.receivers.demand(served, &config), ReceiverDemand::Unbound(_));
+                let is_unbound = matches!(
+                    served.receivers.demand(served, &config),
+                    ReceiverDemand::Unbound(_)
+                );
                 let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();
                 let pause = RETRY_PAUSE * u32::try_from(1 + pushing / CHECKS_PER_PAUSE).unwrap_or(1);
                 return self.wait(sleep(pause * u32::from(is_unbound))).await;
@@ -207,7 +210,7 @@ impl Driver<'_> {
         let round = self
             .plan(wants, &config, revision)
             .ok_or(DeliveryError::Deleted)?;
-        let (has_work, advance_lasts) = (round.prospect.has_work(), self.advance_lasts(&round));
+        let (has_work, advance_lasts) = (round.forecast.has_work(), self.advance_lasts(&round));
         if self.advance.is_some() && (has_work || advance_lasts.is_zero()) {
             return self.withdraw().await;
         }
@@ -215,7 +218,7 @@ impl Driver<'_> {
             return self.carry_out(round).await;
         }
         self.has_waited_turn = false;
-        if round.prospect.plan.is_unfinished {
+        if round.forecast.plan.is_unfinished {
             yield_now().await;
         } else if wants.has_impatient {
             if !served.receivers.end_empty(wants.added, self.current_for) {
@@ -226,7 +229,7 @@ impl Driver<'_> {
             let longest = LONGEST_WAIT.min(advance_lasts);
             self.wait(
                 round
-                    .prospect
+                    .forecast
                     .wait(&served.replica, &served.key, changed, longest),
             )
             .await?;
@@ -258,13 +261,13 @@ impl Driver<'_> {
         let mut own = served.own.lock();
         let mut searched = own.searched;
         let round = served.look(&own, |consumer, state| {
-            let mut prospect = DeliveryForecast {
+            let mut forecast = DeliveryForecast {
                 due_in: pause,
                 ..DeliveryForecast::default()
             };
             // Plan again if the consumer has changed since `config` was read, because it may have been paused.
-            prospect.plan.is_unfinished = consumer.revision != revision;
-            if pause.is_none() && !prospect.plan.is_unfinished {
+            forecast.plan.is_unfinished = consumer.revision != revision;
+            if pause.is_none() && !forecast.plan.is_unfinished {
                 let mut known = if self.searched.0 == revision {
                     self.searched.1
                 } else {
@@ -277,14 +280,14 @@ impl Driver<'_> {
                 {
                     known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next_offset()));
                 }
-                prospect = DeliveryForecast::of(
+                forecast = DeliveryForecast::of(
                     &served.replica,
                     state,
                     key,
                     consumer,
                     ChoiceLimits::records(wants.messages, known),
                 );
-                let plan = &prospect.plan;
+                let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
                 // Do not record the search's progress while the same pulls keep waiting. The consumer's filter may
                 // still change to include the skipped messages.
@@ -297,7 +300,7 @@ impl Driver<'_> {
                 }
             }
             let grants = (consumer.progress.delivered.0 + 1..)
-                .zip(&prospect.plan.offsets)
+                .zip(&forecast.plan.offsets)
                 .map(|(sequence, &offset)| Grant {
                     offset,
                     attempt: consumer.attempts(offset) + 1,
@@ -312,9 +315,9 @@ impl Driver<'_> {
                 revision: consumer.revision,
                 grants: grants.collect(),
                 turns,
-                may_advance: prospect.plan.is_at_end && turns.0 == 0 && served.may_advance(consumer),
+                may_advance: forecast.plan.is_at_end && turns.0 == 0 && served.may_advance(consumer),
                 replays_until_us: config.replays().then_some(consumer.nats.created_us),
-                prospect,
+                forecast,
             }
         });
         own.searched = searched;
@@ -327,7 +330,7 @@ impl Driver<'_> {
             return Ok(());
         }
         // If there may be too few messages for all nodes, the nodes take turns and share the messages.
-        if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.prospect.plan.is_at_end) {
+        if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.forecast.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
                 sleep(turn * u32::try_from(ahead).unwrap_or(1)).await;
@@ -379,7 +382,7 @@ impl Driver<'_> {
             }
         }
         let ends = round.grants.iter().map(|grant| grant.offset + 1);
-        let next = ends.fold(round.prospect.plan.skip_to, u64::max);
+        let next = ends.fold(round.forecast.plan.skip_to, u64::max);
         let remaining = if needs_sizes {
             self.remaining(next, round.grants.len()).await?
         } else {
@@ -391,7 +394,7 @@ impl Driver<'_> {
             return Ok(());
         }
         let count = served.receivers.fit(served, wants.added, &offers);
-        if count == 0 && !round.prospect.plan.has_other_effects() {
+        if count == 0 && !round.forecast.plan.has_other_effects() {
             return Ok(());
         }
         let granted = self.grants.request(round.request(count), wants.added).await?;

@@ -10,7 +10,7 @@ use wiber_state::Key;
 use super::{GroupRefusal, Requests, effect, only_outcome};
 use crate::{
     broker::{Pending, Route, Write},
-    delivery::{Pulled, prospect::DeliveryForecast},
+    delivery::{Pulled, forecast::DeliveryForecast},
     replica::Replica,
 };
 
@@ -85,15 +85,15 @@ impl Requests<'_> {
         };
         loop {
             let changed = replica.watch_topic(&key.topic);
-            let mut prospect = match self.try_pull(replica, key, max).await? {
+            let mut forecast = match self.try_pull(replica, key, max).await? {
                 Ok(pulled) => return Ok(Some(pulled)),
-                Err(prospect) => prospect,
+                Err(forecast) => forecast,
             };
-            prospect.due_in = prospect.due_in.map(|time| time.max(EMPTY_PAUSE));
+            forecast.due_in = forecast.due_in.map(|time| time.max(EMPTY_PAUSE));
             tokio::select! {
                 biased;
                 () = &mut give_up => return Ok(None),
-                () = prospect.wait(replica, key, changed, SEARCH_TIME) => {}
+                () = forecast.wait(replica, key, changed, SEARCH_TIME) => {}
             }
         }
     }
@@ -107,8 +107,8 @@ impl Requests<'_> {
     ) -> Result<Result<Pulled, DeliveryForecast>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
-            if let Some(prospect) = replica.pull_obstacle(key, self.knows_steps())? {
-                return Ok(Err(prospect));
+            if let Some(forecast) = replica.pull_obstacle(key, self.knows_steps())? {
+                return Ok(Err(forecast));
             }
             if let Some(pulled) = self.begin_pull(replica, key, max).await.end().await? {
                 return Ok(Ok(pulled));

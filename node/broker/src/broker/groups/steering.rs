@@ -48,7 +48,7 @@ impl Requests<'_> {
         let key = Key::group(name, QUEUE_GROUP);
         // `DeclareBy` needs log format 5. In an older format, use `Declare`, because declaring a queue must not upgrade
         // the log to format 5.
-        let action = match by.filter(|_| self.broker.has_job_records()) {
+        let action = match by.filter(|_| self.broker.keeps_job_details()) {
             Some(by) => WorkAction::DeclareBy(by, changes),
             None => WorkAction::Declare(changes),
         };

@@ -2,7 +2,7 @@
 
 use wiber_protocol::job::{JobFilter, JobMatch, JobStatus};
 
-use crate::{delivery::records::LoadedJob, read::fetch::Needle};
+use crate::{delivery::job_details::LoadedJob, read::fetch::Needle};
 
 /// A match is shown with about this many bytes on each side.
 const CONTEXT_BYTES: usize = 40;
@@ -30,7 +30,7 @@ impl<'a> Matcher<'a> {
 
     /// Checks all conditions of the filter except its search text.
     pub(super) fn matches_fields(&self, job: &LoadedJob) -> bool {
-        let (record, filter) = (&job.view.record, self.filter);
+        let (record, filter) = (&job.view.details, self.filter);
         let last_ms = record
             .ended_ms
             .filter(|_| record.state == JobStatus::Dead)

@@ -6,7 +6,7 @@ use wiber_protocol::job::{JobFilter, JobPage, JobRecord, JobRef, JobScan, ScanPl
 
 use super::{Matcher, REQUEST_TIME, text_of};
 use crate::{
-    delivery::records::{DetailLevel, LoadedJob},
+    delivery::job_details::{DetailLevel, LoadedJob},
     read::fetch::FetchError,
     replica::Replica,
 };
@@ -14,7 +14,7 @@ use crate::{
 fn arrival_ms(job: &LoadedJob) -> Option<i64> {
     Some(
         job.view
-            .record
+            .details
             .enqueued_ms?
             .saturating_add_unsigned(job.view.delayed_ms),
     )
@@ -62,7 +62,7 @@ impl Replica {
                         looked: scan.looked,
                         matched: matcher.best_match(&job),
                     });
-                    page.jobs.push(job.into_record(DetailLevel::Listed));
+                    page.jobs.push(job.into_details(DetailLevel::Listed));
                 }
                 scan.looked += 1;
                 before = behind;
@@ -95,6 +95,11 @@ impl Replica {
             .pop();
         // The id of a duplicate leads to a job whose texts do not contain that id.
         let job = job.filter(|job| matcher.matches_fields(job));
-        Ok(job.map(|job| Box::new((arrival_ms(&job).unwrap_or(0), job.into_record(DetailLevel::Listed)))))
+        Ok(job.map(|job| {
+            Box::new((
+                arrival_ms(&job).unwrap_or(0),
+                job.into_details(DetailLevel::Listed),
+            ))
+        }))
     }
 }

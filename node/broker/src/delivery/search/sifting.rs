@@ -6,7 +6,7 @@ use wiber_state::{SearchCandidate, SearchPosition, SearchStep};
 
 use super::STEP_BYTES;
 use crate::{
-    delivery::records::{DetailLevel, LoadedJob},
+    delivery::job_details::{DetailLevel, LoadedJob},
     platform::pauses::share_thread,
     read::fetch::{FetchError, Needle},
     replica::Replica,
@@ -54,10 +54,10 @@ impl Replica {
             .await?
             .into_iter()
             .map(Box::new);
-        let jobs = step.0.into_iter().map(|(glance, behind)| {
-            let job = if glance.is_suspect { loaded.next() } else { None };
+        let jobs = step.0.into_iter().map(|(candidate, behind)| {
+            let job = if candidate.is_suspect { loaded.next() } else { None };
             // For a job from before log format 5, the enqueue time must come from the loaded message.
-            let at_ms = glance.at_ms.or_else(|| job.as_ref()?.view.record.enqueued_ms);
+            let at_ms = candidate.at_ms.or_else(|| job.as_ref()?.view.details.enqueued_ms);
             ((at_ms, job), behind)
         });
         Ok((jobs.collect(), step.1))
@@ -71,7 +71,7 @@ impl Replica {
     ) -> Result<SearchStep<SearchCandidate>, FetchError> {
         share_thread().await;
         let (mut needle, mut bytes) = (Needle::new(filter.find.as_deref().unwrap_or_default()), 0);
-        let mut step = (self.complete_state().await?).glance_at_jobs(queue, filter, range, |text| {
+        let mut step = (self.complete_state().await?).search_candidates(queue, filter, range, |text| {
             needle.find(text.as_bytes()).is_some()
         });
         shorten(&mut step, |job| {

@@ -14,7 +14,7 @@ use wiber_protocol::{
 use wiber_state::{ChunkPlace, FoundEntries, Outline, Piece, Position, Selection, State};
 use wiber_storage::Log;
 
-use super::{Committed, POSITIONS, READ_BYTES, damaged, hot, sieve::MatchCollector};
+use super::{Committed, POSITIONS, READ_BYTES, collector::MatchCollector, damaged, hot};
 use crate::{
     applied::outlines::{Key, Outlines},
     index::Index,
@@ -38,7 +38,7 @@ pub(super) struct Page {
     left_bytes: usize,
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
-    pub sieve: Option<Box<MatchCollector>>,
+    pub collector: Option<Box<MatchCollector>>,
     /// Set if the page may use this index's locators. A text search may not.
     pub index: Option<Arc<Index>>,
 }
@@ -51,7 +51,7 @@ impl Page {
             unread,
             left_bytes: max_bytes.max(1),
             records: Vec::new(),
-            sieve: None,
+            collector: None,
             index: None,
         }
     }
@@ -204,10 +204,10 @@ impl Page {
     /// skipped. `next`, the position of the following entry, gives the offset to skip to; without it, nothing is
     /// skipped.
     fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
-        let Some((sieve, next)) = self.sieve.as_mut().zip(next) else {
+        let Some((collector, next)) = self.collector.as_mut().zip(next) else {
             return false;
         };
-        if sieve.needle.find(&entry.payload()).is_some() {
+        if collector.needle.find(&entry.payload()).is_some() {
             return false;
         }
         while self
@@ -307,8 +307,8 @@ impl Page {
 
     fn add(&mut self, committed: Committed) {
         self.unread.advance(committed.offset + 1);
-        if let Some(sieve) = &mut self.sieve {
-            sieve.add(committed.offset, &committed.record);
+        if let Some(collector) = &mut self.collector {
+            collector.add(committed.offset, &committed.record);
         } else {
             self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
             self.records.push(committed);

@@ -4,8 +4,8 @@ use wiber_state::{Filter, Query, Start};
 
 use super::{
     FetchError, OnDamage, PAGE_BYTES,
+    collector::{MatchCollector, Needle},
     page::Page,
-    sieve::{MatchCollector, Needle},
 };
 use crate::replica::Replica;
 
@@ -35,13 +35,13 @@ impl Replica {
                 break;
             }
             let mut page = Page::new(topic, selection, PAGE_BYTES, self.outlines.clone());
-            page.sieve = Some(Box::new(MatchCollector {
+            page.collector = Some(Box::new(MatchCollector {
                 needle: needle.clone(),
                 offsets: Vec::new(),
             }));
             let page = self.fill_page(topic, page, OnDamage::AwaitRepair).await?;
             offsets = &offsets[offsets.partition_point(|offset| *offset < page.unread.next_offset())..];
-            found.extend(page.sieve.into_iter().flat_map(|sieve| sieve.offsets));
+            found.extend(page.collector.into_iter().flat_map(|collector| collector.offsets));
         }
         Ok(found)
     }

@@ -99,7 +99,7 @@ impl Session {
             };
             let (id, keep_ms) = match job.filter(|job| !job.is_enqueued) {
                 None => return Ok(None),
-                Some(job) if !job.record.id.is_empty() => (job.record.id, job.keep_result_ms),
+                Some(job) if !job.details.id.is_empty() => (job.details.id, job.keep_result_ms),
                 Some(_) => {
                     let loaded = replica
                         .load(key, &[offset], 1)

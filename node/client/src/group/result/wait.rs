@@ -1,7 +1,7 @@
 //! Waits for the result of a job: reads what is stored under its id, and then waits for the job's end. Where no node pushes
 //! that end, it subscribes to the result's key.
 
-mod fate;
+mod forecast;
 mod pushed;
 
 use std::{

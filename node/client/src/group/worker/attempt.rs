@@ -18,7 +18,7 @@ use super::{
     finish_failure::FinishFailure,
     handler::{JobError, JobResults, Then},
 };
-use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pulse::Moment};
+use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pause_meter::Moment};
 
 /// The pause before an answer that was not stored is sent again.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
-use wiber_broker::{Leader, Replica, report::slowness::misfits};
+use wiber_broker::{Leader, Replica, report::slowness::timing_warnings};
 use wiber_protocol::config::NetworkKind::{Lan, Wan};
 use wiber_sim::{
     clients::Wire,
@@ -206,7 +206,7 @@ fn nodes_that_are_too_far_apart_for_a_lan_say_so() {
         sleep(Duration::from_secs(5)).await;
         let (leading, _) = leader(cluster).expect("a leader");
         let replica = cluster.hosts[leading].replica().expect("a running node");
-        let found = misfits(&replica, &replica.log().stats());
+        let found = timing_warnings(&replica, &replica.log().stats());
         assert!(!found.is_empty());
         for slow in found {
             assert!(slow.warning.contains("set `network: wan`"), "{}", slow.warning);
@@ -232,7 +232,7 @@ fn a_node_that_is_busy_for_a_moment_is_not_reported_as_too_slow() {
         let has_late_answers = || replica.round_trips_ms().iter().any(|rtt_ms| *rtt_ms > 75.0);
         assert!(until(has_late_answers, Duration::from_secs(1)).await);
         for _ in 0..100 {
-            assert!(misfits(&replica, &replica.log().stats()).is_empty());
+            assert!(timing_warnings(&replica, &replica.log().stats()).is_empty());
             sleep(Duration::from_millis(20)).await;
         }
     });

@@ -55,7 +55,7 @@ impl State {
                 .jobs
                 .joins
                 .get(id)
-                .is_some_and(|join| join.counts.open > 0 || join.chore.is_some()),
+                .is_some_and(|join| join.counts.open > 0 || join.task.is_some()),
             stage => matches!(stage, Some(StepStage::Waiting { .. })),
         };
         (!sleeps || has_cause)
@@ -78,9 +78,9 @@ impl State {
             None => child.end.is_some() || self.jobs.first_busy().is_some(),
             Some(card) => {
                 (join.is_final()
-                    || join.chore.is_some_and(|chore| chore.next <= position)
+                    || join.task.is_some_and(|task| task.next <= position)
                     || card.state() == child.end)
-                    && (join.chore.is_some()
+                    && (join.task.is_some()
                         || card
                             .parent
                             .is_some_and(|link| link.is_kept == join.keeps_children()))
@@ -88,7 +88,7 @@ impl State {
         };
         join.phase == phase
             && (!join.outcome.is_blamed || (join.is_listed && !join.is_detached))
-            && (phase != Phase::Removed || join.chore.is_some())
+            && (phase != Phase::Removed || join.task.is_some())
             && self.jobs.joins.children(id, 0).all(agrees)
     }
 

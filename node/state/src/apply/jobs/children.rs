@@ -5,7 +5,7 @@
 //! ends through `set_end` or the removal of its card, and both paths update the parent's join. So the parent is woken
 //! no matter how its children end.
 //!
-//! A parent can have a million children. So work on all children is a *chore*, which is spread over several log
+//! A parent can have a million children. So work on all children is a *task*, which is spread over several log
 //! entries.
 
 use wiber_protocol::{
@@ -21,12 +21,12 @@ use wiber_protocol::{
 use super::steps::{Plan, print_of, refuse_if};
 use crate::{
     Key, State,
-    jobs::{Card, Child, JoinTask, Join, ParentLink, Phase, Slot, StepStage},
+    jobs::{Card, Child, Join, JoinTask, ParentLink, Phase, Slot, StepStage},
     mutant::{self, Mutant},
     sweeps::small_records,
 };
 
-/// A chore waits this long if a queue has no room to cancel or retry a child.
+/// A task waits this long if a queue has no room to cancel or retry a child.
 const PAUSE_MS: u64 = 1_000;
 
 fn level_of(card: &Card) -> u8 {
@@ -233,15 +233,15 @@ impl State {
             .then_some(PublishOutcome::Work(WorkOutcome::KeyedChildren))
     }
 
-    /// Returns whether a chore will cancel this child or one of its ancestors. The child must not start meanwhile.
+    /// Returns whether a task will cancel this child or one of its ancestors. The child must not start meanwhile.
     pub(super) fn is_about_to_cancel(&self, link: ParentLink) -> bool {
-        let has_work = self.jobs.joins.first_chore().is_some() || self.jobs.first_busy().is_some();
+        let has_work = self.jobs.joins.first_task().is_some() || self.jobs.first_busy().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
         let Some(join) = join.filter(|join| !join.is_detached && !join.is_complete) else {
             return false;
         };
         if join.phase != Phase::Open {
-            return join.chore.is_some_and(|chore| chore.next <= link.position);
+            return join.task.is_some_and(|task| task.next <= link.position);
         }
         let (number, offset) = join.parent;
         let parent = self
@@ -255,7 +255,7 @@ impl State {
                 .is_some_and(|link| self.is_about_to_cancel(link))
     }
 
-    /// Works on the due chores, within one entry's budget. This runs before jobs are dispatched, so a parent can start
+    /// Works on the due tasks, within one entry's budget. This runs before jobs are dispatched, so a parent can start
     /// in the same commit that ends its last child.
     pub(in crate::apply) fn tend_joins(&mut self, records: usize) {
         let mut left = small_records() / 4 + records as u64;
@@ -263,11 +263,11 @@ impl State {
             && let Some((_, id)) = self
                 .jobs
                 .joins
-                .first_chore()
+                .first_task()
                 .filter(|(ms, _)| *ms <= self.clock_ms)
             && let Some(
                 join @ Join {
-                    chore: Some(JoinTask { next, .. }),
+                    task: Some(JoinTask { next, .. }),
                     ..
                 },
             ) = self.jobs.joins.get(id)
@@ -278,30 +278,30 @@ impl State {
                 .collect();
             left -= (children.len() as u64).max(1);
             if children.is_empty() {
-                self.end_chore(id, join);
+                self.end_task(id, join);
                 continue;
             }
             let mut runs = children.chunk_by(|(_, a), (_, b)| a.number == b.number);
-            let chore = match runs.find_map(|run| self.align(id, join, run).err()) {
+            let task = match runs.find_map(|run| self.align(id, join, run).err()) {
                 Some(next) => JoinTask {
                     next,
                     due_ms: self.clock_ms + PAUSE_MS,
                 },
-                // Setting `due_ms` to now queues the rest of this chore behind new chores, whose `due_ms` is 0. So a
-                // long chore does not delay waking other parents.
+                // Setting `due_ms` to now queues the rest of this task behind new tasks, whose `due_ms` is 0. So a
+                // long task does not delay waking other parents.
                 None => JoinTask {
                     next: next + children.len() as u64,
                     due_ms: self.clock_ms,
                 },
             };
-            // Store the chore's progress only if the join's phase is unchanged. A parent can share a queue with its
-            // children, so updating the children may have ended the parent. That starts a new chore, which must not be
+            // Store the task's progress only if the join's phase is unchanged. A parent can share a queue with its
+            // children, so updating the children may have ended the parent. That starts a new task, which must not be
             // overwritten.
             self.jobs.joins.edit(id, |now| {
-                now.chore = if now.phase == join.phase {
-                    Some(chore)
+                now.task = if now.phase == join.phase {
+                    Some(task)
                 } else {
-                    now.chore
+                    now.task
                 }
             });
         }
@@ -349,8 +349,8 @@ impl State {
         Ok(())
     }
 
-    fn end_chore(&mut self, id: u64, join: Join) {
-        self.jobs.joins.edit(id, |join| join.chore = None);
+    fn end_task(&mut self, id: u64, join: Join) {
+        self.jobs.joins.edit(id, |join| join.task = None);
         let (number, offset) = join.parent;
         let sleeps_here = |card: Card| {
             card.steps

@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{JoinTask, Join, NotePlace, Slot},
+    jobs::{Join, JoinTask, NotePlace, Slot},
 };
 
 impl State {
@@ -56,9 +56,9 @@ impl State {
             && parent.is_some_and(|card| card.steps.iter().any(|step| step.join() == Some(id)));
         if fits {
             (join.parent.0, join.counts) = (number, ChildCounts::default());
-            join.chore = join.chore.map(|chore| JoinTask {
+            join.task = join.task.map(|task| JoinTask {
                 due_ms: JoinTask::HELD,
-                ..chore
+                ..task
             });
             self.jobs.joins.insert(id, join);
         }

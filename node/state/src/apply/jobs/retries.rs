@@ -19,7 +19,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{Card, Child, JoinTask, Join, ParentLink, Slot, StepStage, StoredStep, StoredResult},
+    jobs::{Card, Child, Join, JoinTask, ParentLink, Slot, StepStage, StoredResult, StoredStep},
     mutant::{self, Mutant},
 };
 
@@ -92,7 +92,7 @@ impl State {
 
     fn reopen_join(&mut self, number: u64, slot: Slot, id: u64) {
         self.jobs.joins.edit(id, |join| {
-            (join.is_complete, join.chore) = (false, Some(JoinTask::default()));
+            (join.is_complete, join.task) = (false, Some(JoinTask::default()));
         });
         self.jobs.cards.edit(number, slot, |card| {
             for step in card.steps.iter_mut().filter(|step| step.join() == Some(id)) {

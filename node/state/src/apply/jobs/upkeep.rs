@@ -14,7 +14,7 @@ use wiber_protocol::jobs::JobState;
 
 use crate::{
     State,
-    jobs::{Card, ParentLink, PageKey, Slot, PageTimers, digest},
+    jobs::{Card, PageKey, PageTimers, ParentLink, Slot, digest},
     sweeps::work_per_entry,
     topic::{Keys, Purge, WorkBudget},
 };
@@ -64,7 +64,7 @@ impl State {
         let times = [
             is_urgent.then_some(0),
             self.jobs.cards.next_due().map(|(ms, _)| ms),
-            self.jobs.joins.first_chore().map(|(ms, _)| ms),
+            self.jobs.joins.first_task().map(|(ms, _)| ms),
         ];
         times.into_iter().flatten().min()
     }
@@ -219,7 +219,12 @@ impl State {
 
     /// Removes the cards of the done jobs that `purge` selects, even if their data is already deleted. Returns false if
     /// the budget `work` runs out.
-    pub(in crate::apply) fn purge_done_jobs(&mut self, queue: &str, purge: &Purge, work: &mut WorkBudget) -> bool {
+    pub(in crate::apply) fn purge_done_jobs(
+        &mut self,
+        queue: &str,
+        purge: &Purge,
+        work: &mut WorkBudget,
+    ) -> bool {
         let Some(number) = self.jobs.number_of(queue).filter(|_| purge.keep == 0) else {
             return true;
         };
@@ -305,7 +310,12 @@ impl State {
     }
 
     pub(super) fn review_job(&mut self, number: u64, slot: Slot) {
-        self.visit_one(number, slot, self.jobs.cards.get(number, slot), VisitReason::Review);
+        self.visit_one(
+            number,
+            slot,
+            self.jobs.cards.get(number, slot),
+            VisitReason::Review,
+        );
     }
 
     /// Sets whether a child's card is kept for its parent. If `is_kept` is false, the card expires like any other.
@@ -325,7 +335,13 @@ impl State {
     }
 
     /// Updates or removes one card. Returns the card's times, or `None` if the job is open or the card was removed.
-    fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: VisitReason) -> Option<PageTimers> {
+    fn visit_card(
+        &mut self,
+        number: u64,
+        slot: Slot,
+        mut card: Card,
+        visit: VisitReason,
+    ) -> Option<PageTimers> {
         let register = self.jobs.register(number);
         if register.is_arriving {
             return None;

@@ -167,14 +167,17 @@ impl Consumers {
 
     /// Makes all consumers follow the log's present format.
     pub(crate) fn enter_era(&mut self, env: Env<'_>) {
-        let era = FormatRules::of(env.now.format);
-        let older = self.all.iter().filter(|(_, consumer)| consumer.era < era);
+        let format_rules = FormatRules::of(env.now.format);
+        let older = self
+            .all
+            .iter()
+            .filter(|(_, consumer)| consumer.format_rules < format_rules);
         for key in older.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.update(&key, |consumer, _| {
-                consumer.enter(era);
+                consumer.enter(format_rules);
                 consumer.open_ledger(&key, env.topics);
             });
-            self.report(&key, era, Report::Opened);
+            self.report(&key, format_rules, Report::Opened);
         }
     }
 }

@@ -35,10 +35,10 @@ impl Consumers {
 
         let updated = self.edit(&key, env, |consumer, context| {
             consumer.active_ms = active_ms;
-            if consumer.era.has_receipts() {
+            if consumer.format_rules.has_receipts() {
                 consumer.skip_to(start.offset);
             }
-            if consumer.era.moves_timeouts() {
+            if consumer.format_rules.moves_timeouts() {
                 consumer.move_timeouts(definition, context);
             }
             consumer.configure(definition.clone().into(), context);
@@ -118,7 +118,7 @@ impl Consumers {
                 if !reason.is_empty() {
                     consumer.remember_error(offset, reason, context);
                 }
-                if matches!(ack, Ack::Done | Ack::Terminate) || !consumer.era.has_receipts() {
+                if matches!(ack, Ack::Done | Ack::Terminate) || !consumer.format_rules.has_receipts() {
                     consumer.nats.acknowledged_us = Some(record.corrected_us);
                 }
             }

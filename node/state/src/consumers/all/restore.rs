@@ -58,7 +58,7 @@ impl Consumers {
         topics: &mut Topics,
     ) {
         (group.id, group.revision) = (group_id(origin), origin.log_index);
-        if group.era < FormatRules::of(format) {
+        if group.format_rules < FormatRules::of(format) {
             group.enter(FormatRules::of(format));
         }
         let dead = topics.get(&key.dead_topic()).filter(|_| has_letters);
@@ -111,8 +111,9 @@ impl Consumer {
 
     /// Decodes the output of [`Self::pack`]. Returns `None` unless the group is consistent, paused and without holders.
     pub(crate) fn unpack(bytes: Bytes, arrived: &RestoredJobs) -> Option<Self> {
-        Self::read_apart(&mut Reader::new(bytes), arrived)
-            .filter(|group| group.era == FormatRules::Format5 && group.is_at_rest() && group.holders.is_consistent())
+        Self::read_apart(&mut Reader::new(bytes), arrived).filter(|group| {
+            group.format_rules == FormatRules::Format5 && group.is_at_rest() && group.holders.is_consistent()
+        })
     }
 
     pub(crate) fn is_at_rest(&self) -> bool {

@@ -99,7 +99,7 @@ impl SummaryRow {
                 definition.is_push,
                 consumer.holders.member_count() > 0,
                 consumer.pace.has_capacity && !backlog.is_idle(),
-                (key.kind == Kind::Nats || consumer.era.counts_jobs())
+                (key.kind == Kind::Nats || consumer.format_rules.counts_jobs())
                     && consumer.pending_count() + consumer.kept_count() > 0,
                 key.kind == Kind::Group && definition.filters.is_empty(),
                 backlog.has_lanes(),

@@ -78,7 +78,7 @@ impl Consumers {
             }
             WorkAction::Join(joiner) => self.edit_and_dispatch(key, env, |group, context| {
                 let known = group.holders.number_of(joiner.token);
-                if let Some(number) = known.filter(|_| group.era.resumes_members()) {
+                if let Some(number) = known.filter(|_| group.format_rules.resumes_members()) {
                     group.holders.resume(number, joiner);
                 } else if group.holders.member_count() >= MAX_MEMBERS {
                     return WorkOutcome::TooManyMembers;
@@ -101,7 +101,7 @@ impl Consumers {
             }),
             WorkAction::Drain { token } => self.edit_and_dispatch(key, env, |group, _| {
                 if let Some(number) = group.holders.number_of(*token) {
-                    group.holders.drain(number, group.era.drains_for_good());
+                    group.holders.drain(number, group.format_rules.drains_for_good());
                 }
                 WorkOutcome::Done(0)
             }),
@@ -193,10 +193,12 @@ impl Consumers {
     /// Handles a worker's request to extend the deadline of a cancelled job. The handler still runs, so the job must
     /// keep its key and its unique name. Before log format 6, only the worker's later jobs get more time.
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
-        let group = self.get(key).filter(|group| group.era.spares_neighbours());
+        let group = self
+            .get(key)
+            .filter(|group| group.format_rules.spares_neighbours());
         if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
             self.edit_and_dispatch(key, env, |group, context| {
-                if key.kind == Kind::Group && group.era.extends_cancelled_jobs() {
+                if key.kind == Kind::Group && group.format_rules.extends_cancelled_jobs() {
                     group.apply_verdict(receipt.offset, &Verdict::Extend, context);
                 } else {
                     let due_ms = group.timeout_ms(1, context.now_ms);

@@ -10,10 +10,10 @@ impl Consumer {
     pub(crate) fn check_parts(&self, names: &[&str]) -> Checked {
         let are_listed = self
             .pending
-            .is_consistent(self.era, self.definition.max_deliveries());
+            .is_consistent(self.format_rules, self.definition.max_deliveries());
         Invariant::Schedules.require(are_listed, names)?;
         Invariant::Locks.require(self.backlog.locks_agree(&self.pending), names)?;
-        let follows = self.backlog.follows(self.era, &self.definition);
+        let follows = self.backlog.follows(self.format_rules, &self.definition);
         Invariant::Lanes.require(follows && self.backlog.lanes_agree(&self.pending), names)?;
         Invariant::Holders.require(self.holders_agree(), names)
     }

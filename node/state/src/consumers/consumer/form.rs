@@ -142,7 +142,7 @@ impl Consumer {
         Self::read_start(Kind::Nats, FormatRules::Format2, reader)
     }
 
-    fn read_start(kind: Kind, era: FormatRules, reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn read_start(kind: Kind, format_rules: FormatRules, reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut definition: ConsumerDefinition = reader.get("consumer definition")?;
         if let (Kind::Group, [keys]) = (kind, &*definition.filters) {
             // Log format 3 stores a group's setting `keys` only as a filter, so rebuild the setting from that filter.
@@ -154,7 +154,7 @@ impl Consumer {
             newest_below: number()?,
             offset: number()?,
         };
-        let mut consumer = Self::of_kind(kind, era, id, definition.into(), start);
+        let mut consumer = Self::of_kind(kind, format_rules, id, definition.into(), start);
         (consumer.revision, consumer.nats.created_us) = (revision, created_us);
         (consumer.progress, consumer.active_ms) = reader.get("consumer position")?;
         consumer.observers.answered = RecentAnswers::after(consumer.progress.delivered.0);
@@ -171,11 +171,11 @@ impl Consumer {
         self.marks.encode(out);
         self.holders.encode(out);
         let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
-        let is_format_5 = self.era >= FormatRules::Format5;
+        let is_format_5 = self.format_rules >= FormatRules::Format5;
         let flags = waiting
             + HAS_MORE * u64::from(self.ledger.is_some())
             + IS_FORMAT_5 * u64::from(is_format_5)
-            + IS_FORMAT_6 * u64::from(self.era >= FormatRules::Format6);
+            + IS_FORMAT_6 * u64::from(self.format_rules >= FormatRules::Format6);
         put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
         put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
         if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {

@@ -95,8 +95,9 @@ impl Consumer {
         self.tell_observers(offset, transition, context);
         let terms = context.source.terms_of(offset, None);
         // A job that has unlocked its key must not lock it again, because a later job may have the lock by now.
-        let may_lock =
-            self.definition.by_key() || !self.era.unlocks_sleepers() || !self.pending.contains_key(&offset);
+        let may_lock = self.definition.by_key()
+            || !self.format_rules.unlocks_sleepers()
+            || !self.pending.contains_key(&offset);
         let grant = self.begin_attempt(
             offset,
             (lane, terms),
@@ -138,7 +139,7 @@ impl Consumer {
         if terms.priority != 0 && !self.backlog.has_priorities() {
             self.begin_priorities(context.source);
         }
-        self.tell_records(Report::Job(offset, JobEvent::Redriven), context);
+        self.tell_cards(Report::Job(offset, JobEvent::Redriven), context);
         // A parked job still holds the lock of its key, so carry the key over to the new pending job.
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
         let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
@@ -176,7 +177,8 @@ impl Consumer {
         let offsets: Vec<_> = self.pending.keys().copied().collect();
         let mut contested = BTreeSet::new();
         for &offset in &offsets {
-            let is_running = self.era.order_keeps_running_jobs() && self.pending[&offset].is_at_worker();
+            let is_running =
+                self.format_rules.order_keeps_running_jobs() && self.pending[&offset].is_at_worker();
             match self.lock(offset, context.source) {
                 Err(key) if is_running => _ = contested.insert(key),
                 Err(_) => self.pass(offset, Transition::Queued, context),
@@ -233,7 +235,7 @@ impl Consumer {
     /// Makes the job at `offset` deliverable again, now that it has the lock of its key.
     fn unqueue(&mut self, offset: Option<u64>, context: &Context<'_>) {
         if let Some((offset, job)) = offset.and_then(|offset| Some((offset, self.pending.get(&offset)?))) {
-            let due_ms = if self.era.order_keeps_running_jobs() {
+            let due_ms = if self.format_rules.order_keeps_running_jobs() {
                 job.due_ms
             } else {
                 0
@@ -259,7 +261,7 @@ impl Consumer {
         offset: u64,
         context: &Context<'_>,
     ) -> Option<&mut HistoryEvent> {
-        let observers = self.era.has_receipts().then_some(&mut self.observers)?;
+        let observers = self.format_rules.has_receipts().then_some(&mut self.observers)?;
         Some(match self.pending.get(&offset) {
             Some(job) => {
                 let lane = self.backlog.lane_name(job.lane);
@@ -270,19 +272,23 @@ impl Consumer {
     }
 
     /// Queues `report`, from which a job's card is updated later. Does nothing unless the consumer's queue keeps cards.
-    pub(crate) fn tell_records(&mut self, report: Report, context: &Context<'_>) {
-        if context.has_records {
+    pub(crate) fn tell_cards(&mut self, report: Report, context: &Context<'_>) {
+        if context.has_cards {
             self.reports.push(report);
         }
     }
 
     fn tell_observers(&mut self, offset: u64, transition: Transition<'_>, context: &Context<'_>) {
-        if context.has_records
+        if context.has_cards
             && let Some(event) = JobEvent::of(transition, self.pending.get(&offset), &self.holders)
         {
             self.reports.push(Report::Job(offset, event));
         }
-        if let Some(job) = self.pending.get(&offset).filter(|_| self.era.has_receipts()) {
+        if let Some(job) = self
+            .pending
+            .get(&offset)
+            .filter(|_| self.format_rules.has_receipts())
+        {
             let lane = self.backlog.lane_name(job.lane);
             self.observers
                 .note(transition, ObservedJob { offset, job, lane }, context);
@@ -397,7 +403,8 @@ impl Consumer {
     /// Returns whether a running job without a holder needs its own timer. An isolated job does, and so does a job that
     /// runs without its key's lock. The deadlines of all other jobs are checked whenever jobs are chosen for delivery.
     fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
-        let is_isolated = job.is_isolated() && !self.pending.is_exhausted(job) && self.era.watches_orphans();
+        let is_isolated =
+            job.is_isolated() && !self.pending.is_exhausted(job) && self.format_rules.watches_orphans();
         job.fate.is_none() && (is_isolated || self.backlog.is_out_of_turn(offset))
     }
 }
@@ -406,7 +413,7 @@ impl Consumer {
 impl Consumer {
     /// Replaces the definition.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
-        if !self.era.has_receipts() {
+        if !self.format_rules.has_receipts() {
             // Move the backlog's cursor back to the last delivery, because the new filters may match records that the
             // old ones skipped.
             self.backlog.move_to(self.progress.delivered.1 + 1);
@@ -421,11 +428,11 @@ impl Consumer {
         }
     }
 
-    /// Switches the consumer to the rules of `era`, and converts its pending jobs.
-    pub(crate) fn enter(&mut self, era: FormatRules) {
-        let gets_receipts = era.has_receipts() && !self.era.has_receipts();
-        self.set_era(era);
-        if era.watches_orphans() {
+    /// Switches the consumer to the rules of `format_rules`, and converts its pending jobs.
+    pub(crate) fn enter(&mut self, format_rules: FormatRules) {
+        let gets_receipts = format_rules.has_receipts() && !self.format_rules.has_receipts();
+        self.set_era(format_rules);
+        if format_rules.watches_orphans() {
             let isolated = self.pending.due(Wait::Alone, u64::MAX);
             for offset in isolated
                 .filter(|offset| self.pending[offset].is_at_worker())
@@ -504,14 +511,15 @@ impl Consumer {
         self.observers.meter.trim(&self.pending, consumers);
     }
 
-    pub(super) fn set_era(&mut self, era: FormatRules) {
-        self.era = era;
+    pub(super) fn set_era(&mut self, format_rules: FormatRules) {
+        self.format_rules = format_rules;
         self.share_rules();
     }
 
     fn share_rules(&mut self) {
-        self.pending.set_rules(self.era, self.definition.max_deliveries());
-        self.backlog.set_rules(self.era, self.definition.clone());
+        self.pending
+            .set_rules(self.format_rules, self.definition.max_deliveries());
+        self.backlog.set_rules(self.format_rules, self.definition.clone());
     }
 
     /// Rebuilds the pending jobs and their indexes. Drops the jobs below the offset `first`, and applies `change` to

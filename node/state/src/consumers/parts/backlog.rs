@@ -10,7 +10,6 @@
 //! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
 
 mod ahead;
-mod arriving;
 mod blocked;
 mod counting;
 mod cursors;
@@ -23,6 +22,7 @@ mod order;
 mod picking;
 mod plan;
 mod priorities;
+mod restored;
 mod rotation;
 mod skips;
 mod sorting;
@@ -35,12 +35,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
 pub use self::plan::Plan;
-pub(crate) use self::{arriving::RestoredJobs, listing::SharedLaneFacts, picking::Pick};
 use self::{
-    lanes::{Lanes, LaneOverrides},
+    lanes::{LaneOverrides, Lanes},
     locks::Locks,
     skips::Skips,
 };
+pub(crate) use self::{listing::SharedLaneFacts, picking::Pick, restored::RestoredJobs};
 use crate::{
     consumers::{compat::FormatRules, context::Source, key::Kind, selector::Selector},
     mutant::{self, Mutant},
@@ -56,7 +56,7 @@ pub(crate) fn plan_steps() -> usize {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Backlog {
     kind: Kind,
-    era: FormatRules,
+    format_rules: FormatRules,
     definition: Arc<ConsumerDefinition>,
     /// Below this offset, only the newest record of each key is delivered ([`ConsumerStart::newest_below`]).
     newest_below: u64,
@@ -85,13 +85,13 @@ pub(crate) struct Backlog {
 impl Backlog {
     pub(crate) fn new(
         kind: Kind,
-        era: FormatRules,
+        format_rules: FormatRules,
         definition: Arc<ConsumerDefinition>,
         start: ConsumerStart,
     ) -> Self {
         Self {
             kind,
-            era,
+            format_rules,
             definition,
             newest_below: start.newest_below,
             next: start.offset.max(1),
@@ -99,10 +99,10 @@ impl Backlog {
         }
     }
 
-    /// Stores the consumer's new era and definition. Call [`Self::configure_lanes`] to apply new settings to the lanes.
-    pub(crate) fn set_rules(&mut self, era: FormatRules, definition: Arc<ConsumerDefinition>) {
-        let updates_lanes = era.updates_former_lanes() && !self.era.updates_former_lanes();
-        (self.era, self.definition) = (era, definition);
+    /// Stores the consumer's new format and definition. Call [`Self::configure_lanes`] to apply new settings to the lanes.
+    pub(crate) fn set_rules(&mut self, format_rules: FormatRules, definition: Arc<ConsumerDefinition>) {
+        let updates_lanes = format_rules.updates_former_lanes() && !self.format_rules.updates_former_lanes();
+        (self.format_rules, self.definition) = (format_rules, definition);
         if let Some(lanes) = self.lanes.as_mut().filter(|_| updates_lanes) {
             lanes.apply_all_settings();
         }

@@ -17,7 +17,7 @@ use crate::{
     DeliveryTerms, Invariant,
     consumers::{
         compat::FormatRules,
-        job::{Failure, EndReason, Pending, PendingPlace, RareFields, StepUse},
+        job::{EndReason, Failure, Pending, PendingPlace, RareFields, StepUse},
     },
     mutant,
     paged::{Paged, PagedSet},
@@ -91,7 +91,7 @@ impl Tally {
 /// The pending jobs and their indexes. Dereferences to the map from offsets to jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingJobs {
-    era: FormatRules,
+    format_rules: FormatRules,
     max_attempts: Option<u64>,
     all: Paged<u64, Pending>,
     tally: Tally,
@@ -113,9 +113,9 @@ impl Deref for PendingJobs {
 }
 
 impl PendingJobs {
-    pub(crate) fn new(era: FormatRules, max_attempts: Option<u64>) -> Self {
+    pub(crate) fn new(format_rules: FormatRules, max_attempts: Option<u64>) -> Self {
         Self {
-            era,
+            format_rules,
             max_attempts,
             ..Self::default()
         }
@@ -196,10 +196,10 @@ impl PendingJobs {
             .map(|(offset, _)| *offset)
     }
 
-    /// Sets `era`, which selects the rules of a log format, and the limit of attempts. The caller must first remove
+    /// Sets `format_rules`, which selects the rules of a log format, and the limit of attempts. The caller must first remove
     /// every job that would move to another schedule.
-    pub(crate) fn set_rules(&mut self, era: FormatRules, max_attempts: Option<u64>) {
-        (self.era, self.max_attempts) = (era, max_attempts);
+    pub(crate) fn set_rules(&mut self, format_rules: FormatRules, max_attempts: Option<u64>) {
+        (self.format_rules, self.max_attempts) = (format_rules, max_attempts);
     }
 
     fn wait_of(&self, job: &Pending) -> Wait {
@@ -209,7 +209,7 @@ impl PendingJobs {
             Wait::End
         } else if job.is_asleep() {
             Wait::Sleep
-        } else if self.era.has_receipts() && self.is_exhausted(job) {
+        } else if self.format_rules.has_receipts() && self.is_exhausted(job) {
             Wait::Letter
         } else if job.steps == StepUse::SetAside {
             Wait::KnowingWorker
@@ -222,7 +222,7 @@ impl PendingJobs {
 
     /// Normalizes the fields of a job before it is inserted.
     pub(crate) fn tidy(&self, job: &mut Pending) {
-        self.era.reduce(job);
+        self.format_rules.reduce(job);
         // Take the job out of its lane's due jobs if it can no longer be delivered.
         if job.place == PendingPlace::Due && (job.fate.is_some() || self.is_exhausted(job)) {
             job.place = PendingPlace::Waiting;
@@ -271,7 +271,7 @@ impl PendingJobs {
 
     /// Removes all jobs, and returns them.
     pub(crate) fn clear(&mut self) -> Paged<u64, Pending> {
-        std::mem::replace(self, Self::new(self.era, self.max_attempts)).all
+        std::mem::replace(self, Self::new(self.format_rules, self.max_attempts)).all
     }
 
     /// Edits a job in place, without rescheduling it. So `change` may only give the job a key or a lane.
@@ -284,10 +284,10 @@ impl PendingJobs {
         }
     }
 
-    /// Returns whether rebuilding the schedules and counters from the jobs, `era` and `max_attempts` gives the same
+    /// Returns whether rebuilding the schedules and counters from the jobs, `format_rules` and `max_attempts` gives the same
     /// values.
-    pub(crate) fn is_consistent(&self, era: FormatRules, max_attempts: Option<u64>) -> bool {
-        let mut rebuilt = Self::new(era, max_attempts);
+    pub(crate) fn is_consistent(&self, format_rules: FormatRules, max_attempts: Option<u64>) -> bool {
+        let mut rebuilt = Self::new(format_rules, max_attempts);
         for (offset, job) in self.all.iter() {
             let mut job = job.clone();
             rebuilt.tidy(&mut job);
@@ -316,7 +316,12 @@ const FAILURES: [Option<Failure>; 8] = [
     Some(Failure::Sleeping),
     Some(Failure::Woken),
 ];
-const FATES: [Option<EndReason>; 4] = [None, Some(EndReason::Cancelled), Some(EndReason::Purged), Some(EndReason::Lost)];
+const FATES: [Option<EndReason>; 4] = [
+    None,
+    Some(EndReason::Cancelled),
+    Some(EndReason::Purged),
+    Some(EndReason::Lost),
+];
 /// A flag in the byte that encodes a job's failure and fate. If it is set, the encoding also has the job's `terms`.
 const HAS_TERMS: u8 = 32;
 /// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in

@@ -41,7 +41,7 @@ impl Consumer {
     }
 
     pub(super) fn takes_answer(&self, job: &Pending) -> bool {
-        job.is_open(self.era.keeps_excused_receipts())
+        job.is_open(self.format_rules.keeps_excused_receipts())
     }
 
     /// Applies a worker's answer to the job at `offset`. The caller has checked the receipt. Returns whether the job
@@ -63,7 +63,7 @@ impl Consumer {
             Verdict::Unsent => (Ack::Unsent(attempts), &None),
         };
         if let Some(error) = error {
-            let is_kept = !self.era.limits_errors()
+            let is_kept = !self.format_rules.limits_errors()
                 || context.room.has_place_for_error(self.load())
                 || ack == Ack::Terminate
                 || self.pending().is_exhausted(&self.pending()[&offset]);
@@ -88,7 +88,12 @@ impl Consumer {
 
     /// Adds the worker's error text to the nack or rejection that was just recorded in the job's history.
     pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
-        (self.observers.history).add_error(offset, error, context.log_index, self.era.limits_errors());
+        (self.observers.history).add_error(
+            offset,
+            error,
+            context.log_index,
+            self.format_rules.limits_errors(),
+        );
     }
 
     /// Applies `ack` to the job at `offset`, without checking a receipt. Returns whether this answer has ended the job.
@@ -121,13 +126,18 @@ impl Consumer {
                 // If the holder still has the job, extend only the holder's deadlines and leave the job unchanged. Do
                 // the same if the holder has already nacked the job, because a late extension must not overwrite the
                 // nack's delay.
-                if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
+                if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
+                {
                     let (holder, delivery) = (job.holder, job.delivery);
                     self.holders.note_answer(holder, delivery, due_ms);
                     return false;
                 }
                 let is_late = matches!(job.failure, Some(Failure::Timeout | Failure::MemberLeft));
-                if is_late && job.holder > 0 && job.place != PendingPlace::Queued && self.era.revives_late_jobs() {
+                if is_late
+                    && job.holder > 0
+                    && job.place != PendingPlace::Queued
+                    && self.format_rules.revives_late_jobs()
+                {
                     Transition::Revived { due_ms }
                 } else {
                     Transition::Extended { due_ms }

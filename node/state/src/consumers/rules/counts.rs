@@ -42,7 +42,7 @@ pub(crate) enum Ended {
 impl Consumer {
     /// Creates the ledger of a new consumer, or of an existing consumer at the switch to log format 4.
     pub(crate) fn open_ledger(&mut self, key: &Key, topics: &Topics) {
-        if !self.era.counts_jobs() || self.ledger.is_some() {
+        if !self.format_rules.counts_jobs() || self.ledger.is_some() {
             return;
         }
         let source = self.source(key, topics);
@@ -123,7 +123,7 @@ impl Consumer {
         );
         for (at, &(offset, state, attempts)) in news.ends.iter().enumerate() {
             if state != JobState::Dead {
-                self.tell_records(Report::Job(offset, JobEvent::Ended(state)), context);
+                self.tell_cards(Report::Job(offset, JobEvent::Ended(state)), context);
             }
             match state {
                 JobState::Cancelled if deletes_done || self.kind == Kind::Nats => {
@@ -146,7 +146,7 @@ impl Consumer {
             report(Ended::Letters, offset);
         }
         if news.has_other_needs {
-            self.tell_records(Report::Moved, context);
+            self.tell_cards(Report::Moved, context);
         }
         if news.has_other_needs && deletes_done {
             report(Ended::Interest, 0);

@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use wiber_protocol::{group_report::GroupEventKind as Event, job::WorkerInfo, work_op::Joiner};
 
-use super::choice::{EligibleJobs, ChoiceLimits};
+use super::choice::{ChoiceLimits, EligibleJobs};
 use crate::consumers::{
     consumer::{Consumer, Receiver},
     context::Context,
     job::StepUse,
-    parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::FreeHolders},
+    parts::{backlog::plan_steps, free_holders::FreeHolders, holders::Holder, pending::Wait},
 };
 
 /// A grace period for a group's only worker, in acknowledgement timeouts. During this period, a silent worker still
@@ -194,9 +194,19 @@ impl Consumer {
         self.holders.name_worker(token, worker);
         let received = |of: &Self| of.holders.get(number).map_or(0, |holder| holder.received);
         let max_bytes = ChoiceLimits::records(max, 0).max_bytes;
-        self.hand_out(FreeHolders::of([(number, 1)]), EligibleJobs::Isolated, max_bytes, context);
+        self.hand_out(
+            FreeHolders::of([(number, 1)]),
+            EligibleJobs::Isolated,
+            max_bytes,
+            context,
+        );
         if received(self) == 0 {
-            self.hand_out(FreeHolders::of([(number, max)]), EligibleJobs::Any, max_bytes, context);
+            self.hand_out(
+                FreeHolders::of([(number, max)]),
+                EligibleJobs::Any,
+                max_bytes,
+                context,
+            );
         }
         let count = received(self);
         if count == 0 {

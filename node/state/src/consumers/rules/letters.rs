@@ -104,7 +104,7 @@ impl Consumer {
         }
         // Skip the letters whose original offset is beyond the topic's end. The topic may have been deleted and
         // restarted at offset 1 since the node checked the request.
-        let is_checked = redrives && self.era.knows_own_letters();
+        let is_checked = redrives && self.format_rules.knows_own_letters();
         let end = if is_checked {
             context.source.topic.high_watermark
         } else {
@@ -160,7 +160,7 @@ impl Consumer {
             }
         }
         if !redrives && (is_parked || dead_offset > self.marks.inherited()) {
-            self.tell_records(Report::Job(offset, JobEvent::Dropped), context);
+            self.tell_cards(Report::Job(offset, JobEvent::Dropped), context);
         }
         if is_requeued {
             self.requeue(offset, copy, context);

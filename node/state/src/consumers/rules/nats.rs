@@ -62,7 +62,7 @@ impl Consumer {
         context: &mut Context<'_>,
     ) -> Delivery {
         let wanted = ChoiceLimits {
-            weighs_filters: self.era.weighs_all_work(),
+            weighs_filters: self.format_rules.weighs_all_work(),
             ..ChoiceLimits::records(request.count, request.skip_to)
         };
         let mut grants = Vec::new();
@@ -91,7 +91,7 @@ impl Consumer {
     /// Returns whether an answer also acknowledges all earlier messages.
     pub(crate) fn covers_earlier(&self, ack: Ack) -> bool {
         self.definition.ack_policy == AckPolicy::All
-            && (ack == Ack::Done || (ack == Ack::Terminate && self.era.has_receipts()))
+            && (ack == Ack::Done || (ack == Ack::Terminate && self.format_rules.has_receipts()))
     }
 
     pub(super) fn acknowledge_as_nats(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
@@ -193,7 +193,7 @@ impl Consumer {
     /// `nats-server`, that is `delay_ms + current timeout - first timeout`, with the timeouts taken from `backoff`. For
     /// a group, the result is just `delay_ms`.
     pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
-        if delay_ms == 0 || !self.era.has_receipts() {
+        if delay_ms == 0 || !self.format_rules.has_receipts() {
             return delay_ms;
         }
         self.timeout_ms(attempts, delay_ms)
@@ -300,7 +300,7 @@ impl Consumer {
 
     /// Gives up the messages whose last attempt has ended, and returns their last deliveries.
     pub(crate) fn give_up(&mut self, context: &Context<'_>) -> Vec<Grant> {
-        if self.definition.rules.has_dead_letters && self.era.awaits_all_letters() {
+        if self.definition.rules.has_dead_letters && self.format_rules.awaits_all_letters() {
             return Vec::new();
         }
         let due: Vec<_> = self
@@ -417,7 +417,7 @@ impl Consumer {
         self.nats.kept().contains(&offset)
             || self.pending().get(&offset).is_some_and(|pending| {
                 (self.kind == Kind::Nats && Self::ends_with_message(pending))
-                    || (self.era.counts_jobs() && pending.minds_deletion())
+                    || (self.format_rules.counts_jobs() && pending.minds_deletion())
             })
     }
 
@@ -448,7 +448,7 @@ impl Consumer {
     /// Stops waiting for a pending message, and returns its last delivery.
     fn let_go(&mut self, offset: u64, end: Transition<'_>, context: &Context<'_>) -> Option<Grant> {
         let grant = self.last_grant(offset);
-        if self.era.has_receipts() && !self.definition.is_push {
+        if self.format_rules.has_receipts() && !self.definition.is_push {
             // Count the consumer as in use until the message's deadline, because the worker may be busy until then.
             self.note_use(self.pending().get(&offset).map_or(0, |job| job.due_ms));
         }
@@ -510,7 +510,7 @@ impl Consumer {
         let inactive_ms = self.definition.inactive_ms?;
         let lasts = [Wait::Retry, Wait::Letter, Wait::Deadline].map(|wait| self.pending().last_ms(wait));
         let last_ms = lasts.into_iter().flatten().max();
-        let last_ms = last_ms.filter(|_| self.era.has_receipts() && !self.definition.is_push);
+        let last_ms = last_ms.filter(|_| self.format_rules.has_receipts() && !self.definition.is_push);
         Some(
             last_ms
                 .unwrap_or(0)

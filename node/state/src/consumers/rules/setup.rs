@@ -66,12 +66,23 @@ pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) 
 
 impl Consumer {
     /// Creates a group that starts at `offset`. The group has no ledger until [`Self::open`] is called.
-    pub(crate) fn new_group(origin: Origin, era: FormatRules, definition: ConsumerDefinition, offset: u64) -> Self {
+    pub(crate) fn new_group(
+        origin: Origin,
+        format_rules: FormatRules,
+        definition: ConsumerDefinition,
+        offset: u64,
+    ) -> Self {
         let start = ConsumerStart {
             offset,
             newest_below: 0,
         };
-        let mut group = Self::of_kind(Kind::Group, era, group_id(origin), definition.into(), start);
+        let mut group = Self::of_kind(
+            Kind::Group,
+            format_rules,
+            group_id(origin),
+            definition.into(),
+            start,
+        );
         group.revision = origin.log_index;
         group
     }
@@ -80,7 +91,7 @@ impl Consumer {
     /// priorities.
     pub(crate) fn open(&mut self, key: &Key, topics: &Topics) {
         let dead = self
-            .era
+            .format_rules
             .knows_own_letters()
             .then(|| topics.get(&key.dead_topic()));
         if let Some(dead) = dead.flatten() {
@@ -124,7 +135,7 @@ impl Consumer {
     /// Returns whether switching to the definition `new` would affect too many pending jobs for one log entry (see
     /// `most_reworked`).
     pub(crate) fn reworks_too_many(&self, new: &ConsumerDefinition) -> bool {
-        self.era.counts_jobs()
+        self.format_rules.counts_jobs()
             && self.pending().len() > most_reworked()
             && ((new.by_key() && !self.definition.by_key())
                 || self
@@ -168,7 +179,11 @@ impl Consumer {
             self.pass(offset, Transition::Returned, context);
         }
         let (mut redriven, mut settled) = (Vec::new(), Vec::new());
-        for (&offset, pending) in self.pending().iter().filter(|(_, of)| of.place != PendingPlace::Parked) {
+        for (&offset, pending) in self
+            .pending()
+            .iter()
+            .filter(|(_, of)| of.place != PendingPlace::Parked)
+        {
             let Some(copy) = pending.copy else { continue };
             let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
             if !is_ahead && offset <= source.topic.high_watermark && !pending.is_cancelled() {

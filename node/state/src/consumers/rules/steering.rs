@@ -44,7 +44,7 @@ impl Consumer {
                 let due_ms = job.due_ms.min(context.now_ms);
                 self.pass(*offset, Transition::Rescheduled { due_ms }, context);
             }
-            self.tell_records(Report::Job(*offset, JobEvent::Retried), context);
+            self.tell_cards(Report::Job(*offset, JobEvent::Retried), context);
             count += 1;
         }
         count
@@ -130,7 +130,11 @@ impl Consumer {
     pub(crate) fn purge(&mut self, offsets: &[u64], context: &Context<'_>) {
         for offset in offsets {
             let fate = self.pending().get(offset).and_then(|job| job.fate);
-            self.pass(*offset, Transition::Doomed(fate.unwrap_or(EndReason::Purged)), context);
+            self.pass(
+                *offset,
+                Transition::Doomed(fate.unwrap_or(EndReason::Purged)),
+                context,
+            );
         }
         self.lose(offsets, context);
     }

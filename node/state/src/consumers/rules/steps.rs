@@ -54,7 +54,7 @@ impl Consumer {
     /// child must not wait for the lock of a job that waits for the child.
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
-        first.filter(|_| self.era.unlocks_sleepers() && !self.definition.by_key())
+        first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())
     }
 
     /// Returns how many jobs have unlocked their keys.

@@ -63,7 +63,7 @@ impl Consumer {
                     && Some(attempts + 1) == self.max_attempts(offset),
             };
             self.pass(offset, timed_out, context);
-            if extends && !self.era.spares_neighbours() {
+            if extends && !self.format_rules.spares_neighbours() {
                 self.dismiss(number, context);
             } else if was_alone && !is_pull && !extends {
                 // An isolated job has timed out at this member. The member may be waiting for a full batch of jobs,
@@ -144,7 +144,11 @@ impl Consumer {
             .deadlines()
             .filter(|(delivery, _)| !keeps || *delivery > sent)
             .collect();
-        let grace_ms = if holder.extends { self.era.grace_ms() } else { 0 };
+        let grace_ms = if holder.extends {
+            self.format_rules.grace_ms()
+        } else {
+            0
+        };
         if holder.node.is_some() {
             let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
             offsets.sort_unstable();

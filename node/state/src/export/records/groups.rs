@@ -11,13 +11,13 @@ use super::{BATCH_BYTES, RestoreIo, Writer, batch_records, encoded};
 use crate::{
     Key,
     jobs::{Child, Outcome},
-    restores::{Group, FinalPart, Part},
+    restores::{FinalPart, Group, Part},
 };
 
 impl<C: RestoreIo> Writer<'_, C> {
     /// Adds the records that restore the joins and groups. `queues` maps register numbers to the new queue names.
     pub(super) fn add_groups(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<(), C::Error> {
-        let (export, chores) = (self.export, self.add_joins(queues)?);
+        let (export, tasks) = (self.export, self.add_joins(queues)?);
         let (topics, first, mut opening) = (&export.state.topics, &export.names[0].1, FinalPart::default());
         for (old, new) in &export.names {
             let Some(topic) = topics.existing(old) else {
@@ -47,14 +47,14 @@ impl<C: RestoreIo> Writer<'_, C> {
         }
         self.flush()?;
         self.add(first, &Part::Open)?;
-        chores
+        tasks
             .into_iter()
             .try_for_each(|id| self.add(first, &Part::Chore(id)))
     }
 
-    /// Adds the records that restore the joins. Returns the new ids of the joins with unfinished work (`Join::chore`).
+    /// Adds the records that restore the joins. Returns the new ids of the joins with unfinished work (`Join::task`).
     fn add_joins(&mut self, queues: &BTreeMap<u64, Arc<str>>) -> Result<Vec<u64>, C::Error> {
-        let (export, mut chores) = (self.export, Vec::new());
+        let (export, mut tasks) = (self.export, Vec::new());
         let (jobs, mut names): (_, Vec<_>) = (
             &export.state.jobs,
             export.names.iter().map(|(_, new)| new).collect(),
@@ -88,13 +88,13 @@ impl<C: RestoreIo> Writer<'_, C> {
             }
             // The receiving cluster may still have log format 5.
             join.outcome = Outcome::default();
-            chores.extend(join.chore.and(Some(id)));
+            tasks.extend(join.task.and(Some(id)));
             let queue = &queues[&join.parent.0];
             self.add(queue, &Part::Join { id, join })?;
             for children in children.chunks(batch_records()).map(<[_]>::to_vec) {
                 self.add(queue, &Part::Children { id, children })?;
             }
         }
-        Ok(chores)
+        Ok(tasks)
     }
 }

@@ -4,11 +4,11 @@
 //! Between two steps, a delayed job can become due and move to the top of the first list. So each step first looks for
 //! such jobs among the new offsets.
 
-mod glance;
+mod candidates;
 
 use wiber_protocol::job::{JobFilter, JobStatus};
 
-pub use self::glance::SearchCandidate;
+pub use self::candidates::SearchCandidate;
 use super::JobView;
 use crate::{
     State,

@@ -113,7 +113,7 @@ impl State {
         record.sleeps_in = sleeping.map(|step| self.shown_step(card, step));
     }
 
-    /// Fills in the fields that only a full job record has: steps, parent and hindrance. `may_read` says whether the
+    /// Fills in the fields that only a job's full details have: steps, parent and hindrance. `may_read` says whether the
     /// user may see the jobs of a given queue.
     pub fn add_steps(
         &self,
@@ -265,7 +265,7 @@ impl State {
                 .map(|_| &self.jobs.register(child.number).queue);
             let view = queue.and_then(|queue| self.job_at(queue, serial_at(child.offset), now_ms));
             let state = end
-                .or(view.as_ref().map(|view| view.record.state))
+                .or(view.as_ref().map(|view| view.details.state))
                 .unwrap_or(JobStatus::Cancelled);
             if query.state.is_none_or(|wanted| wanted == state) {
                 let shown = page.children.push_mut(ChildJob::default());

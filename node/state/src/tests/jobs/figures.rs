@@ -1,4 +1,4 @@
-//! Tests what the figures by name count, and what else must outlast the records of jobs.
+//! Tests what the figures by name count, and what else must outlast the cards of jobs.
 
 use wiber_protocol::{
     job::{Bucket, HEADER_JOB_NAME},

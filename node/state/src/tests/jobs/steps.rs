@@ -145,7 +145,7 @@ impl Case {
     }
 
     fn serial(&self) -> u64 {
-        self.view("p").unwrap().record.serial.unwrap()
+        self.view("p").unwrap().details.serial.unwrap()
     }
 
     fn signal(&mut self, name: &str, data: &str) -> Answer {
@@ -234,7 +234,7 @@ fn a_wait_takes_an_early_signal_or_a_later_one_and_costs_no_attempt() {
     );
     assert_eq!(case.signal("late", "z"), STORED);
     let receipt = case.take();
-    assert_eq!(case.view("p").unwrap().record.attempts[1].attempt, 1);
+    assert_eq!(case.view("p").unwrap().details.attempts[1].attempt, 1);
     assert_eq!(case.step(receipt, "late", FOR_EVER, ""), Ok(Stepped::Known));
     case.answer(receipt, Verdict::Ack);
     assert_eq!(case.signal("last", ""), Err(StepRefusal::JobEnded));
@@ -321,7 +321,7 @@ fn a_parent_wakes_at_the_last_end_of_any_kind_and_its_join_is_then_final() {
         "sleeping done cancelled",
         "the children stay for their parent"
     );
-    let mut record = case.view("p").unwrap().record;
+    let mut record = case.view("p").unwrap().details;
     case.state.add_steps("q", &mut record, case.clock_ms, |_| true);
     assert_eq!(
         record.held_up.unwrap(),

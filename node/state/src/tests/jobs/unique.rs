@@ -76,7 +76,7 @@ fn a_duplicate_stands_for_the_kept_job_also_after_its_end() {
     assert_eq!(case.send(keeping("c")), kept);
     case.send(keeping("d"));
     assert_eq!(
-        (&*case.listed(None), &*case.view("c").unwrap().record.id),
+        (&*case.listed(None), &*case.view("c").unwrap().details.id),
         ("d a", "a")
     );
 }
@@ -106,7 +106,7 @@ fn the_last_replacement_of_a_started_job_runs_after_any_end() {
         case.steer(Steering::Retry, &["d"]);
         assert_eq!(case.states("a b c d"), "cancelled retrying cancelled delayed");
         assert_eq!(
-            ["a", "c"].map(|id| case.view(id).unwrap().record.successor.unwrap()),
+            ["a", "c"].map(|id| case.view(id).unwrap().details.successor.unwrap()),
             ["b", "d"]
         );
         end(&mut case);

@@ -23,7 +23,7 @@ impl RandomLog {
                     .search_jobs("S", &JobFilter::default(), ([u64::MAX; 3], 30), 0);
                 let serials = found
                     .iter()
-                    .filter_map(|(view, _)| view.record.serial)
+                    .filter_map(|(view, _)| view.details.serial)
                     .filter(|_| self.one_in(8))
                     .collect();
                 let steering = if self.one_in(3) {
@@ -52,7 +52,7 @@ impl RandomLog {
                 jobs.extend(
                     found
                         .iter()
-                        .map(|(view, _)| (view.record.state, view.record.serial)),
+                        .map(|(view, _)| (view.details.state, view.details.serial)),
                 );
             }
             jobs.sort_unstable();

@@ -91,7 +91,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
         let (views, _) = state.search_jobs(TASKS, &JobFilter::default(), ([u64::MAX; 3], 32), state.clock_ms);
         let records = views
             .into_iter()
-            .map(|(view, _)| (view.record, view.result, view.errors));
+            .map(|(view, _)| (view.details, view.result, view.errors));
         let records: Vec<_> = records.collect();
         let date_ms = records
             .first()
@@ -200,9 +200,9 @@ impl Tasks {
                 );
                 let view = state
                     .job_at(TASKS, serials[0], 0)
-                    .filter(|view| view.record.id == job.id);
+                    .filter(|view| view.details.id == job.id);
                 if record.headers.iter().any(|(name, _)| name == HEADER_KILL)
-                    && view.is_some_and(|view| !view.record.kill_requested)
+                    && view.is_some_and(|view| !view.details.kill_requested)
                 {
                     world.fail(format!("the record is wrong about the request to kill {job:?}"));
                 }
@@ -305,7 +305,7 @@ impl Tasks {
                     id: job.id.clone(),
                     serial: None,
                 };
-                job.serial = state.job(TASKS, &named, 0).and_then(|view| view.record.serial);
+                job.serial = state.job(TASKS, &named, 0).and_then(|view| view.details.serial);
             }
             if waits && job.end().is_some() {
                 return Err(format!("this job has ended, and still waits: {job:?}"));

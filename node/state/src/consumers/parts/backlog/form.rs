@@ -287,9 +287,9 @@ impl Backlog {
         lanes
     }
 
-    /// Returns whether the backlog's copies of the era and the definition equal `era` and `definition`.
-    pub(crate) fn follows(&self, era: FormatRules, definition: &Arc<ConsumerDefinition>) -> bool {
-        self.era == era && self.definition == *definition
+    /// Returns whether the backlog's copies of the format and the definition equal `format_rules` and `definition`.
+    pub(crate) fn follows(&self, format_rules: FormatRules, definition: &Arc<ConsumerDefinition>) -> bool {
+        self.format_rules == format_rules && self.definition == *definition
     }
 
     /// Checks the lanes' indexes and counters: returns whether encoding and decoding the lanes rebuilds the same

@@ -271,7 +271,11 @@ impl Backlog {
 
     /// Brings [`Lock::passed_count`] up to date.
     pub(super) fn count_passed(&mut self, key: &Arc<str>, source: Source<'_>) {
-        if let Some(from) = self.locks.passed_from(key).filter(|_| self.era.counts_jobs()) {
+        if let Some(from) = self
+            .locks
+            .passed_from(key)
+            .filter(|_| self.format_rules.counts_jobs())
+        {
             let count = self.passed_of(key, from, source);
             self.locks
                 .set_passed_count(key, count.try_into().unwrap_or(u32::MAX));
@@ -289,7 +293,7 @@ impl Backlog {
     /// waits.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = self.waiting_in_lanes(source);
-        if self.era.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
+        if self.format_rules.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
             return (
                 count + self.locks.passed_sum(),
                 lowest.into_iter().chain(self.locks.first_passed()).min(),

@@ -21,7 +21,7 @@ use super::{
     lane::Lane,
     lanes::Lanes,
     plan_steps,
-    split::{OffsetsBeforeSplit, LaneSorting, hash_of},
+    split::{LaneSorting, OffsetsBeforeSplit, hash_of},
 };
 use crate::{
     Topic,
@@ -202,7 +202,9 @@ impl Backlog {
         pending: &PendingJobs,
         source: Source<'_>,
     ) {
-        if self.era.counts_jobs() && (self.lanes.is_some() || Lanes::are_needed(&self.definition.settings)) {
+        if self.format_rules.counts_jobs()
+            && (self.lanes.is_some() || Lanes::are_needed(&self.definition.settings))
+        {
             self.set_up_lanes(has_new_filter, pending, source);
         }
     }
@@ -262,7 +264,7 @@ impl Backlog {
             lanes.resolve(group, special);
             if group.lanes > 1 && lane_of(Some(name), group.lanes - 1) == name {
                 lanes.apply_all_settings();
-            } else if self.era.updates_former_lanes() {
+            } else if self.format_rules.updates_former_lanes() {
                 let is_within = |(_, lane): &(LaneId, &Lane)| lane_of(Some(&lane.name), group.lanes) == name;
                 for id in lanes
                     .iter()
@@ -485,7 +487,7 @@ impl Backlog {
             self.first_free_key(id, steps, source);
             *steps = steps.saturating_sub(4);
         }
-        let has_later_records = self.era.sorts_after_review() && next <= source.topic.high_watermark;
+        let has_later_records = self.format_rules.sorts_after_review() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
         // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
         // deleted, no delivery follows, so sorting must resume here.

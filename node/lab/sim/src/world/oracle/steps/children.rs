@@ -72,7 +72,7 @@ impl StepOracle {
                 let child =
                     Some(&self.jobs[*child]).filter(|child| child.life == Life::Done && !child.is_purged)?;
                 let view = state.job_at(child.queue, serial_at(child.offset?), state.clock_ms)?;
-                Some(last_ms.max(view.record.ended_ms?))
+                Some(last_ms.max(view.details.ended_ms?))
             })?;
             Some(step.ended_ms? > last_ms)
         };

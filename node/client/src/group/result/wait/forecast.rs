@@ -32,7 +32,9 @@ impl AwaitedResult {
                 Some(offset) => Box::pin(self.ask_fate(offset)).await,
                 None => Box::pin(self.follow_delayed(&mut delayed_at, &mut offset))
                     .await
-                    .unwrap_or_else(|error| ResultForecast::Open(format!("the state of the job is unknown: {error}"))),
+                    .unwrap_or_else(|error| {
+                        ResultForecast::Open(format!("the state of the job is unknown: {error}"))
+                    }),
             };
             match fate {
                 ResultForecast::Open(known) => self.note(known),
@@ -118,7 +120,9 @@ impl AwaitedResult {
         let listed = match self.client.group(&self.topic, group).jobs(query).await {
             Ok(mut list) => list.jobs.pop(),
             // A worker may still create the group.
-            Err(WorkError::NoSuchGroup) => return ResultForecast::Open(format!("{} has no group {group}", self.topic)),
+            Err(WorkError::NoSuchGroup) => {
+                return ResultForecast::Open(format!("{} has no group {group}", self.topic));
+            }
             Err(error) => return ResultForecast::Open(format!("the state of the job is unknown: {error}")),
         };
         let Some(job) = listed.filter(|job| job.id.as_ref().is_none_or(|id| *id == self.id)) else {

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::timeout};
 use wiber_protocol::stream_op::ConsumerDefinition;
-use wiber_state::{Consumer, Key, Plan, State, ChoiceLimits};
+use wiber_state::{ChoiceLimits, Consumer, Key, Plan, State};
 
 use crate::replica::Replica;
 

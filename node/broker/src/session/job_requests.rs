@@ -21,7 +21,7 @@ use crate::{
     broker::Route,
     budget::output::Account,
     delivery::{
-        records::DetailLevel,
+        job_details::DetailLevel,
         waits::{Wait, WaitError, Waits},
     },
     refusal::{AccessError, GroupRefusal},
@@ -96,7 +96,7 @@ impl Session {
                 .state
                 .read()
                 .job_at(queue, serial, 0)?
-                .record
+                .details
                 .id,
         )
     }
@@ -115,7 +115,7 @@ impl Session {
             let state = replica.state.read();
             state.add_steps(
                 queue,
-                &mut view.record,
+                &mut view.details,
                 replica.deliveries.clock_ms(state.clock_ms),
                 |other| other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok(),
             );
@@ -125,11 +125,11 @@ impl Session {
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Whole)
             .await?
             .pop();
-        let record = loaded.map(|job| job.into_record(DetailLevel::Whole));
+        let record = loaded.map(|job| job.into_details(DetailLevel::Whole));
         Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
     }
 
-    /// Returns a job's record without loading its data, result or full errors, so their size does not affect the cost.
+    /// Returns a job's details without loading its data, result or full errors, so their size does not affect the cost.
     /// This is a strong read.
     pub async fn job_outline(
         &self,
@@ -144,12 +144,14 @@ impl Session {
             return Ok(None);
         };
         // A job from before log format 5 has its id only in its message.
-        if view.record.id.is_empty() {
-            let loaded = replica.load_jobs(queue, vec![view.clone()], DetailLevel::End).await?;
+        if view.details.id.is_empty() {
+            let loaded = replica
+                .load_jobs(queue, vec![view.clone()], DetailLevel::End)
+                .await?;
             view = loaded.into_iter().next().map_or(view, |job| job.view);
         }
         replica.add_facts(&mut view, None);
-        let (mut record, state) = (view.record, replica.state.read());
+        let (mut record, state) = (view.details, replica.state.read());
         let now_ms = replica.deliveries.clock_ms(state.clock_ms);
         state.add_steps(queue, &mut record, now_ms, |other| {
             other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok()
@@ -211,11 +213,11 @@ impl Session {
             };
             self.check_owner(&view, of_others)?;
             let mark = if kills { " kill=true" } else { "" };
-            entry.describe(&format!("serial={}{mark}", view.record.serial.unwrap_or(0)));
+            entry.describe(&format!("serial={}{mark}", view.details.serial.unwrap_or(0)));
             let serials = Vec::from_iter(
-                view.record
+                view.details
                     .serial
-                    .filter(|_| kills || can_change(steering, view.record.state)),
+                    .filter(|_| kills || can_change(steering, view.details.state)),
             );
             let (mut steered, _) = self.steer(&replica, queue, steering, serials, kills).await?;
             replica
@@ -223,10 +225,10 @@ impl Session {
                 .await
                 .map_err(|_| GroupRefusal::Unknown)?;
             let changed = view
-                .record
+                .details
                 .serial
                 .and_then(|serial| replica.state.read().job_at(queue, serial, 0));
-            steered.state = Some(changed.unwrap_or(view).record.state);
+            steered.state = Some(changed.unwrap_or(view).details.state);
             Ok(steered)
         };
         let result = steer.await;
@@ -377,7 +379,7 @@ impl Session {
 
     pub(super) fn check_owner(&self, job: &JobView, of_others: Option<Forbidden>) -> Result<(), Forbidden> {
         of_others
-            .filter(|_| job.record.user.as_deref() != self.user())
+            .filter(|_| job.details.user.as_deref() != self.user())
             .map_or(Ok(()), Err)
     }
 }
@@ -443,7 +445,8 @@ impl JobWaits {
             self.waits.changed().await;
             let _room = account.room_for_page().await;
             for (tag, job) in self.waits.take_ended().await? {
-                JobReply::Ended(tag, job.map(|job| job.into_record(DetailLevel::End).into())).write(&mut lines);
+                JobReply::Ended(tag, job.map(|job| job.into_details(DetailLevel::End).into()))
+                    .write(&mut lines);
             }
         }
         Ok(lines)

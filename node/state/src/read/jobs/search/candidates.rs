@@ -1,4 +1,4 @@
-//! The first pass of a text search. Most jobs do not contain the search text, and building their job records would take
+//! The first pass of a text search. Most jobs do not contain the search text, and building their details would take
 //! most of the time. So this pass only reports where each job's data, result and errors are stored.
 
 use wiber_protocol::{job::JobFilter, job_op::NOTES_TOPIC, jobs::RESULTS_PREFIX};
@@ -37,7 +37,7 @@ impl SearchCandidate {
 impl State {
     /// Like [`Self::search_jobs`], but returns every visited job, whether or not it matches. `has_text` returns whether
     /// a string contains the search text.
-    pub fn glance_at_jobs(
+    pub fn search_candidates(
         &self,
         queue: &str,
         filter: &JobFilter,
@@ -52,7 +52,7 @@ impl State {
             SearchCandidate::topics(queue).map(|name| self.topics.get(&name)),
         );
         self.visit_jobs(number, filter, range, |slot: Slot, card: Option<Card>| {
-            let mut glance = SearchCandidate {
+            let mut candidate = SearchCandidate {
                 serial: card.as_ref().map_or(slot.serial(), |card| card.serial(slot)),
                 at_ms: card
                     .as_ref()
@@ -65,13 +65,13 @@ impl State {
             // and an open job with errors, because some of their texts are stored outside `SearchCandidate::topics`. Those jobs
             // keep `is_suspect`, so the second pass loads them.
             if let Some((offset, card)) = slot.offset().zip(card)
-                && glance.is_suspect
+                && candidate.is_suspect
                 && filter.find.is_some()
                 && !card.id.is_empty()
                 && card.letter.is_none()
                 && (card.end.is_some() || card.runs.is_empty())
             {
-                glance.is_suspect =
+                candidate.is_suspect =
                     has_text(&card.id) || self.jobs.labels.text(card.name).is_some_and(&mut has_text);
                 let result = card.end.as_ref().and_then(|end| match end.result {
                     StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => Some((1, offset)),
@@ -81,12 +81,12 @@ impl State {
                 let errors = card.runs.iter().filter_map(|run| Some((1, run.error?)));
                 for (topic, offset) in errors.chain(result).chain([(0_usize, offset)]) {
                     if let Some(bytes) = topics[topic].and_then(|topic| topic.size_of(offset)) {
-                        glance.records.push((topic, offset));
-                        glance.bytes += bytes;
+                        candidate.records.push((topic, offset));
+                        candidate.bytes += bytes;
                     }
                 }
             }
-            Some(glance)
+            Some(candidate)
         })
     }
 }

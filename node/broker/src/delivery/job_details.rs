@@ -68,7 +68,7 @@ impl Replica {
             (vec![], vec![], vec![], vec![], vec![]);
         for view in &mut views {
             view.data
-                .take_if(|_| detail == DetailLevel::End && !view.record.id.is_empty());
+                .take_if(|_| detail == DetailLevel::End && !view.details.id.is_empty());
             match view.data {
                 Some(JobData::Stored(offset)) => stored.push(offset),
                 Some(JobData::Letter(offset)) => letters.push(offset),
@@ -106,7 +106,7 @@ impl Replica {
                 _ => None,
             };
             if let Some(found) = view.letter.and_then(|offset| letters.get(&offset)) {
-                view.record.error = header(&found.record, "dead-error").map(str::to_owned);
+                view.details.error = header(&found.record, "dead-error").map(str::to_owned);
             }
             self.add_facts(&mut view, data.as_ref());
             let result = match view.result {
@@ -114,7 +114,7 @@ impl Replica {
                 // Check that the result's key is the job's id. The topic may have restarted at offset 1, so the offset
                 // could belong to another job's result.
                 StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {
-                    view.record.id.is_empty() || found.extras().key.as_ref() == Some(&view.record.id)
+                    view.details.id.is_empty() || found.extras().key.as_ref() == Some(&view.details.id)
                 }),
                 StoredResult::None | StoredResult::NoRoom => None,
             };
@@ -136,7 +136,7 @@ impl Replica {
     /// Fills in the job's due time from this node's clocks. Also copies the id, key, name and other short fields from
     /// `data`, the job's message.
     pub(crate) fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
-        let record = &mut view.record;
+        let record = &mut view.details;
         record.due_ms = view.due.map(|due| match due {
             Due::ClusterUs(us) => us / 1_000,
             Due::ClockMs(ms) => {
@@ -220,7 +220,7 @@ fn is_producers((name, value): &(String, String)) -> bool {
 impl LoadedJob {
     /// Returns `(field name, content)` for each part of the job that a text search covers.
     pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
-        let record = &self.view.record;
+        let record = &self.view.details;
         let [data, result] =
             [&self.data, &self.result].map(|found| found.as_ref().map(|found| &found.body[..]));
         let [key, name, unique, error] = [&record.key, &record.name, &record.unique, &record.error]
@@ -243,17 +243,17 @@ impl LoadedJob {
     /// nothing.
     pub(crate) fn missing_result(&self) -> Option<&str> {
         match (&self.result, self.view.result) {
-            _ if self.view.record.state != JobStatus::Done => None,
+            _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
             // A job without an end time is known only from its group's state, which does not track results.
-            (None, StoredResult::None) if self.view.record.ended_ms.is_none() => Some(UNRECORDED),
+            (None, StoredResult::None) if self.view.details.ended_ms.is_none() => Some(UNRECORDED),
             (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
             (None, StoredResult::NoRoom) => Some(NO_ROOM),
             (None, _) => Some(GONE),
         }
     }
 
-    pub(crate) fn into_record(self, detail: DetailLevel) -> JobRecord {
+    pub(crate) fn into_details(self, detail: DetailLevel) -> JobRecord {
         let shown = |body: &[u8]| {
             if detail == DetailLevel::Listed {
                 (preview(body), None)
@@ -262,7 +262,7 @@ impl LoadedJob {
             }
         };
         let missing = self.missing_result().map(str::to_owned);
-        let mut record = self.view.record;
+        let mut record = self.view.details;
         if let Some(data) = self.data.filter(|_| detail != DetailLevel::End) {
             (record.text, record.base64) = shown(&data.body);
             if detail == DetailLevel::Whole {
