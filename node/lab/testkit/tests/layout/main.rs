@@ -1,0 +1,166 @@
+//! Checks the rules of the source tree that the compiler does not.
+
+mod imports;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use self::imports::{circle, code, first_word, imports};
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
+}
+
+fn rust_files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).expect("the folder can be listed");
+    let paths = entries.map(|entry| entry.expect("the folder can be listed").path());
+    let files = paths.flat_map(|path| {
+        if path.is_dir() && !path.ends_with("target") {
+            rust_files(&path)
+        } else {
+            vec![path]
+        }
+    });
+    files
+        .filter(|path| path.extension().is_some_and(|extension| extension == "rs"))
+        .collect()
+}
+
+/// The imports in `node/broker` that may close a circle, because two types are defined by each other.
+const RECURSIVE_TYPES: [(&str, &str); 2] = [
+    // `openraft` wants a configuration that names the type of the entries, and entries that use the configured types.
+    ("raft::types", "raft::entry"),
+    // A consumer owns its receivers, and passes itself to their methods.
+    ("broker::consumers::port", "broker::consumers::served"),
+];
+
+#[test]
+fn no_modules_import_each_other_in_a_circle() {
+    let files = ["app", "frontend", "node", "server"].map(|folder| rust_files(&root().join(folder)));
+    let is_first_file = |path: &&PathBuf| path.ends_with("src/lib.rs") || path.ends_with("src/main.rs");
+    let crates: Vec<_> = files.iter().flatten().filter(is_first_file).collect();
+    assert!(crates.len() > 10, "{crates:?}");
+    let mut circles = Vec::new();
+    for first_file in crates {
+        let mut imports = imports(first_file);
+        if first_file.ends_with("broker/src/lib.rs") {
+            for (from, to) in RECURSIVE_TYPES {
+                let is_needed = imports.get_mut(from).is_some_and(|others| others.remove(to));
+                assert!(is_needed, "{from} no longer imports {to}: delete the exception");
+            }
+        }
+        circles.extend(circle(imports).map(|way| (first_file, way.join(" → "))));
+    }
+    assert!(
+        circles.is_empty(),
+        "move what these modules share below them: {circles:#?}"
+    );
+}
+
+/// Several layers add methods to `Consumer`, and calling those needs no import. So this also looks at the calls.
+#[test]
+fn a_layer_of_the_consumers_uses_only_those_below_it() {
+    const LAYERS: [&str; 5] = ["all", "views", "rules", "consumer", "parts"];
+    let source = root().join("node/state/src");
+    let imports = imports(&source.join("lib.rs"));
+    let methods = LAYERS.map(|layer| {
+        let folder = source.join("consumers").join(layer);
+        let files = rust_files(&folder)
+            .into_iter()
+            .chain([folder.with_extension("rs")]);
+        let code: String = files.map(|file| code(&file)).collect();
+        let blocks = code.split("\nimpl Consumer {").skip(1);
+        blocks
+            .filter_map(|block| block.split("\n}").next())
+            .collect::<String>()
+    });
+    assert!(methods[1..4].iter().all(|code| !code.is_empty()));
+    for (depth, lower) in LAYERS.iter().enumerate() {
+        let calls: String = methods[depth].split_whitespace().collect();
+        for (upper, defined) in LAYERS.iter().zip(&methods).take(depth) {
+            let imported = &imports[&format!("consumers::{lower}")];
+            assert!(
+                !imported.contains(&format!("consumers::{upper}")),
+                "{lower} imports {upper}"
+            );
+            for (name, _) in defined.split(" fn ").skip(1).map(first_word) {
+                assert!(
+                    !calls.contains(&format!("self.{name}(")),
+                    "{lower} calls {name} of {upper}"
+                );
+            }
+        }
+    }
+}
+
+/// The modules of `node/src` that are no port. So a new module counts as a port until somebody says otherwise.
+const NO_PORTS: [&str; 11] = [
+    "free_space",
+    "lib",
+    "logging",
+    "main",
+    "node",
+    "program",
+    "rare",
+    "reload",
+    "security",
+    "watching",
+    "socket",
+];
+
+#[test]
+fn no_port_imports_another_port() {
+    let imports = imports(&root().join("node/src/lib.rs"));
+    let ports: Vec<_> = imports
+        .keys()
+        .filter(|module| !module.contains("::") && !NO_PORTS.contains(&module.as_str()))
+        .collect();
+    assert!(ports.len() >= 5, "{ports:?}");
+    for port in &ports {
+        let others: Vec<_> = ports
+            .iter()
+            .filter(|other| imports[*port].contains(**other))
+            .collect();
+        assert!(others.is_empty(), "{port} imports {others:?}");
+    }
+}
+
+/// Whoever has a `Broker` can open a session with all rights. Only the assembly of the node, the gate and the port for other
+/// nodes have one.
+#[test]
+fn a_port_for_clients_gets_only_sessions() {
+    let files = rust_files(&root().join("node/src"));
+    let of_ports = files.iter().filter(|path| {
+        let inner = path
+            .strip_prefix(root().join("node/src"))
+            .expect("a file of the crate");
+        let inner = inner.to_string_lossy();
+        let module = inner.split(['/', '.']).next().unwrap_or_default();
+        let is_port = module != "peer" && !NO_PORTS.contains(&module);
+        // `pipes.rs` is the assembly for the simulation.
+        is_port && !inner.ends_with("tests.rs") && inner != "nats/pipes.rs"
+    });
+    let mut count = 0;
+    for path in of_ports {
+        let code = code(path);
+        let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let found = words.find(|word| ["Broker", "Replica", "Rights", "wiber_state"].contains(word));
+        assert_eq!(found, None, "{}", path.display());
+        assert!(!code.contains(".state()"), "{}", path.display());
+        count += 1;
+    }
+    assert!(count > 50, "{count}");
+}
+
+#[test]
+fn markup_reaches_the_page_only_through_the_type_that_escapes() {
+    let files = rust_files(&root().join("app/src"));
+    for path in files.iter().filter(|path| !path.ends_with("markup.rs")) {
+        let code = code(path).replace("inner_html=shown(", "");
+        for way in ["inner_html", "outer_html", "adjacent_html", "from_macro"] {
+            assert!(!code.contains(way), "{} uses {way}", path.display());
+        }
+    }
+}
