@@ -4,6 +4,7 @@
 mod scan;
 
 use std::{
+    collections::BTreeSet,
     io,
     ops::RangeInclusive,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -31,6 +32,8 @@ const PAUSE_PER_MISSED_WORK: u32 = 4;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
     let mut pace = Pace::new(&replica);
+    // The first indexes of the locators that could not be written. They are tried again after all others.
+    let mut failed = BTreeSet::new();
     loop {
         // After a release, wait for more room than it has made. Otherwise the same files would come and go.
         let done = if !has_room(&replica, 2 * released_bytes) {
@@ -38,12 +41,15 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             release_if_scarce(&replica)
                 .await
                 .map(|bytes| released_bytes += bytes)
-        } else if let Some(entries) = next_entries(&replica) {
+        } else if let Some(entries) = next_entries(&replica, &failed) {
             released_bytes = 0;
-            write(&replica, entries, &mut pace)
-                .await
-                .map(|()| is_reported = false)
+            let first = *entries.start();
+            let written = write(&replica, entries, &mut pace).await;
+            failed.extend(written.is_err().then_some(first));
+            written
         } else {
+            is_reported &= !failed.is_empty();
+            failed.clear();
             replica.await_period(PERIOD).await;
             Ok(())
         };
@@ -75,7 +81,7 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
 
 /// Chooses the entries of the next locator: the newest sealed segment that lacks its own, or else the rest of the growing
 /// segment.
-fn next_entries(replica: &Replica) -> Option<RangeInclusive<u64>> {
+fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
@@ -89,7 +95,8 @@ fn next_entries(replica: &Replica) -> Option<RangeInclusive<u64>> {
         let covered = locators
             .covering(meta.first_index)
             .map(|locator| locator.last.index);
-        if meta.last.index <= last && covered != Some(meta.last.index) {
+        if meta.last.index <= last && covered != Some(meta.last.index) && !failed.contains(&meta.first_index)
+        {
             lacking = Some(meta.first_index..=meta.last.index);
         }
         next = meta.last.index + 1;
@@ -100,7 +107,8 @@ fn next_entries(replica: &Replica) -> Option<RangeInclusive<u64>> {
             next = locator.last.index + 1;
         }
         let bytes = log.bytes_before(last + 1).saturating_sub(log.bytes_before(next));
-        (next <= last && bytes >= segment_bytes / PER_SEGMENT).then_some(next..=last)
+        (next <= last && !failed.contains(&next) && bytes >= segment_bytes / PER_SEGMENT)
+            .then_some(next..=last)
     })
 }
 
