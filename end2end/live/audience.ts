@@ -16,6 +16,9 @@ export class Audience {
   deliveries = 0;
   /** Whether a reader whose socket ends tries again within a second. Otherwise the test fails. */
   reconnects = false;
+  /** For each timed message, the milliseconds until its first reader had it. */
+  readonly firstTimes: number[] = [];
+  #firstAt_ms: number | undefined;
   #readers = 0;
   #isClosed = false;
   #goal: { deliveries: number; reached: (at_ms: number) => void } | undefined;
@@ -43,8 +46,11 @@ export class Audience {
   async time(topic: string, number: number, readers: number): Promise<number> {
     const arrival = new Promise<number>((reached) => (this.#goal = { deliveries: this.deliveries + readers, reached }));
     const began = performance.now();
+    this.#firstAt_ms = undefined;
     await this.server.publish(topic, numbered(number));
-    return (await arrival) - began;
+    const last = await arrival;
+    this.firstTimes.push((this.#firstAt_ms ?? last) - began);
+    return last - began;
   }
 
   #open(dialogue: Dialogue, reader: number, received: number, subscribed: () => void): void {
@@ -60,6 +66,7 @@ export class Audience {
       if (!numbers && dialogue.hear(frame, (text) => socket.send(text))) subscribed();
       for (const number of numbers ?? []) {
         if (number !== `~${received++}~`) throw new Error(`reader ${reader} expected message ${received - 1}, and got ${frame}`);
+        this.#firstAt_ms ??= performance.now();
         if (++this.deliveries === this.#goal?.deliveries) this.#goal.reached(performance.now());
       }
     });

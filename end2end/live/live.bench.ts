@@ -25,11 +25,13 @@ for (const contender of CONTENDERS) {
     const audience = new Audience(rig, await contender.start(rig, 1));
     await audience.add(range(ROOM).map(() => 'room'));
     const warmUp = await oneAtATime(audience, ROOM, 0, 100);
-    const before = processorMs(rig.pids());
+    const [before, readersBefore] = [processorMs(rig.pids()), processorMs([process.pid])];
     const times = await oneAtATime(audience, ROOM, warmUp.length, 400);
     const delivery_us = ((processorMs(rig.pids()) - before) * 1_000) / (times.length * ROOM);
     report(`${contender.name}: processor time for a delivery in a room of ${ROOM}`, delivery_us, 'µs');
     report(`${contender.name}: until all ${ROOM} have it`, percentile(times, 50), 'ms');
+    report(`${contender.name}: until the first has it`, percentile(audience.firstTimes.slice(warmUp.length), 50), 'ms');
+    report(`${contender.name}: processor time of the readers for a message`, (processorMs([process.pid]) - readersBefore) / times.length, 'ms');
   });
 }
 
