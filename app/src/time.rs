@@ -74,7 +74,8 @@ pub struct TimeFacts {
 
 impl TimeFacts {
     fn of(live: Live) -> Self {
-        let picture = Memo::new(move |before: Option<&ClockFigureData>| ClockFigureData::of(&live.nodes(), before));
+        let picture =
+            Memo::new(move |before: Option<&ClockFigureData>| ClockFigureData::of(&live.nodes(), before));
         Self {
             picture,
             headline: memo(move || {

@@ -10,7 +10,7 @@ mod scenes;
 use leptos::{prelude::*, wasm_bindgen::JsCast, web_sys::HtmlElement};
 use leptos_router::hooks::{use_navigate, use_query_map};
 use progress::Progress;
-use scenes::{Scene, AwaitedEvent};
+use scenes::{AwaitedEvent, Scene};
 use wiber_api::role::UserRole;
 
 use crate::{

@@ -18,7 +18,8 @@ use wiber_protocol::ids::RaftId;
 use crate::security::Gate;
 
 /// Serves a member's side connection until it ends, and returns the reason.
-pub(crate) type SideConnectionHandler = Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
+pub(crate) type SideConnectionHandler =
+    Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
 
 /// Accepts the connections that `gate` admits, until `stop` is cancelled.
 pub(crate) async fn serve(
@@ -45,7 +46,12 @@ pub(crate) async fn serve(
     }
 }
 
-async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: SideConnectionHandler) -> String {
+async fn serve_stream(
+    stream: TcpStream,
+    gate: &Gate,
+    broker: &Broker,
+    side: SideConnectionHandler,
+) -> String {
     let Some(stream) = gate.admit_node(stream).await else {
         return "not authenticated as a node".to_owned();
     };

@@ -23,7 +23,7 @@ use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 pub(crate) use wiber_net::tls::NO_TLS_ALERT;
 
 pub(crate) use self::{
-    gate::{Caller, PortRequirements, Gate, TLS_START},
+    gate::{Caller, Gate, PortRequirements, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
     transport::TlsTransport,
     users::Login,

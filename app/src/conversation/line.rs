@@ -387,6 +387,9 @@ mod tests {
         }));
         assert_eq!(again.words, "duplicate: stored once, by an earlier attempt");
         let refused = outgoing(Delivery::Refused { why: "no".into() });
-        assert_eq!((refused.step, refused.why.as_str()), (Some(SendProgress::Refused), "no"));
+        assert_eq!(
+            (refused.step, refused.why.as_str()),
+            (Some(SendProgress::Refused), "no")
+        );
     }
 }

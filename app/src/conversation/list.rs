@@ -61,8 +61,9 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
             .to_owned()
     });
     let unseen = text(move || {
-        let is_behind =
-            |seat: super::MessengerContext| !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset();
+        let is_behind = |seat: super::MessengerContext| {
+            !is_at_end.get() && seat.seen.get() + 1 < transcript.read().expected_offset()
+        };
         crate::ui::parts::text_if(context.seat.is_some_and(is_behind), "new messages below")
     });
     view! {

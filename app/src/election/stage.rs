@@ -9,7 +9,7 @@ use wiber_api::{
 
 use crate::{
     markup::{Markup, markup},
-    message::ink::{SvgBuilder, Point},
+    message::ink::{Point, SvgBuilder},
 };
 
 const WIDTH: f64 = 460.0;

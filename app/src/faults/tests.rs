@@ -74,7 +74,9 @@ fn scenarios_do_what_their_titles_say_at_every_size() {
             let outlook = model.outlook();
             let is_true = match offer.scenario.title.as_str() {
                 _ if size < 3 => offer.scenario.watch == Some(forecast::of_publishing(&model)),
-                "Freeze the leader" | "Cut off the leader" => matches!(outlook, PublishForecast::Election { .. }),
+                "Freeze the leader" | "Cut off the leader" => {
+                    matches!(outlook, PublishForecast::Election { .. })
+                }
                 "Too many slow disks" | "A distant leader" => {
                     matches!(outlook, PublishForecast::Continues { added_ms: 50.., .. })
                 }

@@ -36,7 +36,14 @@ fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool)
         Err(why) => {
             let cluster = ClusterSummary::of_nodes(nodes);
             let helps = cluster.startable.iter().any(|id| cluster.lost.contains(id));
-            return (if helps { OfferedAction::Start } else { OfferedAction::Nothing }, why);
+            return (
+                if helps {
+                    OfferedAction::Start
+                } else {
+                    OfferedAction::Nothing
+                },
+                why,
+            );
         }
     };
     let mut voters = nodes.iter().filter(|node| cast.voters.contains(&node.id));
@@ -56,7 +63,11 @@ fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool)
     }
 }
 
-async fn accept(offer: OfferedAction, request: SceneRequest, runs: Loaded<SceneRuns>) -> Result<String, ApiError> {
+async fn accept(
+    offer: OfferedAction,
+    request: SceneRequest,
+    runs: Loaded<SceneRuns>,
+) -> Result<String, ApiError> {
     match offer {
         OfferedAction::Start => {
             if let Some(failed) = start_cluster().await?.errors.first() {
@@ -168,7 +179,10 @@ mod tests {
             live("n2", Role::Follower, 8),
             live("n3", Role::Follower, 8),
         ];
-        assert_eq!(next(Scene::Reads, &nodes, None, true).0, OfferedAction::AllowFaults);
+        assert_eq!(
+            next(Scene::Reads, &nodes, None, true).0,
+            OfferedAction::AllowFaults
+        );
         assert_eq!(next(Scene::Reads, &nodes, None, false).0, OfferedAction::Nothing);
         assert_eq!(next(Scene::Dedup, &nodes, None, false).0, OfferedAction::Play);
     }

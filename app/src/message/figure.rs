@@ -5,7 +5,7 @@ use wiber_api::{
     words::{lasting, ms, real},
 };
 
-use super::ink::{SvgBuilder, Point, TimeScale};
+use super::ink::{Point, SvgBuilder, TimeScale};
 use crate::markup::{Markup, markup};
 
 /// The height of the clients' lane, in pixels from the top.

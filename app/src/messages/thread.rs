@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::{address::Side, feed::feed};
 use crate::{
-    conversation::{OneConversation, MessengerContext, mark_read},
+    conversation::{MessengerContext, OneConversation, mark_read},
     reactive::{each_name, memo},
     reconnect::retry_pause,
     ui::{controls::note, parts::link},

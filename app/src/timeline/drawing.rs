@@ -17,13 +17,13 @@ use wiber_protocol::{
 
 use super::{
     address::{Address, Moment},
-    figure::{Figure, LaneLine, Marks, EventPosition},
+    figure::{EventPosition, Figure, LaneLine, Marks},
     labels::{LabelLayout, Rect},
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
     numbering::Numbering,
     routine,
-    scale::{XPositions, Scale},
+    scale::{Scale, XPositions},
     tell::role_in,
     trace::{EventId, Relation, Trace},
     window, writing,

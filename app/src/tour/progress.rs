@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::node_state::ClusterSummary;
 
-use super::scenes::{Scene, Observations, AwaitedEvent};
+use super::scenes::{AwaitedEvent, Observations, Scene};
 use crate::{
     conversation::OpenConversation,
     live::{Live, use_live},

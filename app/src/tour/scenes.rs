@@ -112,9 +112,9 @@ impl Scene {
                 cluster.voters,
                 cluster.majority()
             )),
-            (Self::PublishInVain, _) if is_minority && seen.has_unconfirmed => {
-                AwaitedEvent::Done("No acknowledgement came. The page kept your message, to send it again.".into())
-            }
+            (Self::PublishInVain, _) if is_minority && seen.has_unconfirmed => AwaitedEvent::Done(
+                "No acknowledgement came. The page kept your message, to send it again.".into(),
+            ),
             (Self::PublishInVain, _) if is_minority => AwaitedEvent::Publish,
             (Self::Start | Self::Recover, _) if can_start => AwaitedEvent::Start,
             (_, None) if can_start && !cluster.has_quorum() => AwaitedEvent::Start,
@@ -136,7 +136,9 @@ impl Scene {
             (Self::KillLeader, _) if cluster.verdict.may_fail == 0 => {
                 AwaitedEvent::Wait("Waiting for the other nodes.")
             }
-            (Self::Recover, _) if !cluster.lost.is_empty() => AwaitedEvent::Wait("Waiting for the other nodes."),
+            (Self::Recover, _) if !cluster.lost.is_empty() => {
+                AwaitedEvent::Wait("Waiting for the other nodes.")
+            }
             (Self::Recover, Some(leader)) => {
                 let message = seen
                     .stored
@@ -203,7 +205,10 @@ mod tests {
     #[test]
     fn every_scene_first_starts_a_stopped_cluster() {
         for scene in Scene::ALL {
-            assert_eq!(step(scene, &["n1", "n2", "n3"].map(blank), None), AwaitedEvent::Start);
+            assert_eq!(
+                step(scene, &["n1", "n2", "n3"].map(blank), None),
+                AwaitedEvent::Start
+            );
         }
     }
 
@@ -215,7 +220,10 @@ mod tests {
             gone("n3", true),
         ];
         assert_eq!(step(Scene::KillLeader, &two, None), AwaitedEvent::Start);
-        assert!(matches!(step(Scene::KillLeader, &two, Some("n3")), AwaitedEvent::Done(_)));
+        assert!(matches!(
+            step(Scene::KillLeader, &two, Some("n3")),
+            AwaitedEvent::Done(_)
+        ));
         let mut bridged = [two[0].clone(), two[1].clone(), live("n3", Role::Follower, 8)];
         cut(&mut bridged, 1, "n3");
         assert_eq!(step(Scene::KillLeader, &bridged, None).button(), None);

@@ -17,7 +17,7 @@ use std::{
 
 use wiber_time::{Now, US};
 
-pub(crate) use self::running_time::{BEAT, Elapsed, StartTime, RunningTime};
+pub(crate) use self::running_time::{BEAT, Elapsed, RunningTime, StartTime};
 pub use self::{
     cluster_clock::{ClusterClock, FaultError, Moment},
     false_clock::FalseClock,

@@ -43,8 +43,8 @@ use wiber_folder::{
     data_dir::CUT,
 };
 use wiber_state::{
-    Packer, SumPurpose, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot,
-    StateLimits, Tables, WindowLimits,
+    Packer, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot, StateLimits,
+    SumPurpose, Tables, WindowLimits,
 };
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.

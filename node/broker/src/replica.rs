@@ -25,7 +25,7 @@ use crate::{
         deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::Outlines,
         summary::Summary, watermark::Watermarks,
     },
-    clock::{Clock, ClusterClock, StartTime, RunningTime, leader_clock::LeaderClock},
+    clock::{Clock, ClusterClock, RunningTime, StartTime, leader_clock::LeaderClock},
     history::Histories,
     index::Index,
     observe::rates::Rates,

@@ -173,7 +173,11 @@ impl Dialer {
     }
 
     /// Connects to `node`, if it is in the client's cluster.
-    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec, used: ConnectionPurpose) -> Result<Opened, NotOpened> {
+    pub(crate) async fn open(
+        self: &Arc<Self>,
+        node: &NodeSpec,
+        used: ConnectionPurpose,
+    ) -> Result<Opened, NotOpened> {
         self.open_with(self.outside.connect(node), node, used).await
     }
 
@@ -184,7 +188,8 @@ impl Dialer {
         node: &NodeSpec,
         used: ConnectionPurpose,
     ) -> Result<Opened, NotOpened> {
-        let name = (used == ConnectionPurpose::Changes).then(|| ConnectionName::from_random(self.outside.random_u64()));
+        let name = (used == ConnectionPurpose::Changes)
+            .then(|| ConnectionName::from_random(self.outside.random_u64()));
         let greeted = greeting::greet(connecting, node, &self.options, name).await;
         if let Err(NotOpened::Unavailable(line)) = &greeted {
             self.note_refusal(line);

@@ -42,7 +42,7 @@ use self::format::Format;
 pub(crate) use self::format::{JobVerbs, OLDER_FORMAT};
 use crate::{
     connection_error::ConnectionError,
-    dialer::{ClusterId, Dialer, NotOpened, Opened, ConnectionPurpose},
+    dialer::{ClusterId, ConnectionPurpose, Dialer, NotOpened, Opened},
     lost::UNDECIDED,
     outside::Incoming,
     reasons::{Failure, Reason},
@@ -216,7 +216,11 @@ impl Link {
 
     /// Sends `count` commands on one connection. Returns a receiver for each answer. If the connection is lost, the
     /// node may have received only the first commands.
-    pub(crate) async fn ask_all(&self, commands: Bytes, count: usize) -> Result<Vec<AnswerReceiver>, Failure> {
+    pub(crate) async fn ask_all(
+        &self,
+        commands: Bytes,
+        count: usize,
+    ) -> Result<Vec<AnswerReceiver>, Failure> {
         self.queue(commands, count, None, JobVerbs::Unused).await
     }
 

@@ -10,7 +10,7 @@ use tokio::{
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
 use crate::{
-    dialer::{Dialer, ConnectionPurpose},
+    dialer::{ConnectionPurpose, Dialer},
     link::Link,
     reasons::Reason,
     spare::IdleConnections,

@@ -13,7 +13,9 @@ use wiber_protocol::{
     people::{PeopleCommand, PeopleReply},
 };
 
-use crate::{Client, Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, nodes::Node, wire::Wire};
+use crate::{
+    Client, Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, nodes::Node, wire::Wire,
+};
 
 /// Maximum number of waiting texts in each direction, which is 8 MiB. Beyond it, the oldest outgoing texts are lost for a slow
 /// node, and incoming ones wait at the nodes.
@@ -105,7 +107,10 @@ async fn exchange(
     outgoing: &mut broadcast::Receiver<Bytes>,
     arrivals: &mpsc::Sender<String>,
 ) -> Result<Infallible, ConnectionError> {
-    let (mut wire, mut unconfirmed) = (Wire::connect(inner, node, ConnectionPurpose::Reads).await?, 1_usize);
+    let (mut wire, mut unconfirmed) = (
+        Wire::connect(inner, node, ConnectionPurpose::Reads).await?,
+        1_usize,
+    );
     wire.queue_line(&PeopleCommand::Listen.line()?);
     loop {
         tokio::select! {

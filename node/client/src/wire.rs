@@ -20,7 +20,7 @@ pub(crate) use self::intake::InputMeter;
 use crate::{
     Inner,
     connection_error::ConnectionError,
-    dialer::{ClusterId, NotOpened, Opened, ConnectionPurpose},
+    dialer::{ClusterId, ConnectionPurpose, NotOpened, Opened},
     nodes::Node,
     outside::Incoming,
     sender::Sender,
@@ -58,7 +58,11 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) async fn connect(client: &Inner, node: &Node, used: ConnectionPurpose) -> Result<Self, ConnectionError> {
+    pub(crate) async fn connect(
+        client: &Inner,
+        node: &Node,
+        used: ConnectionPurpose,
+    ) -> Result<Self, ConnectionError> {
         let mut is_shared = false;
         let connecting = Box::pin(async {
             let (incoming, outgoing);

@@ -217,7 +217,8 @@ impl Router {
     }
 
     pub(super) fn set_options(&mut self, id: ConnectionId, options: Options) {
-        if let Some(RemoteEnd::Client(_, old)) = self.connections.get_mut(&id).map(|client| &mut client.party) {
+        if let Some(RemoteEnd::Client(_, old)) = self.connections.get_mut(&id).map(|client| &mut client.party)
+        {
             *old = options;
         }
     }

@@ -265,7 +265,11 @@ impl Export {
     /// Returns the queues that are not restored but contain children or parents of restored jobs. Only joins that a
     /// parent still waits for are considered.
     pub fn relatives(&self) -> BTreeMap<&str, OmittedQueueLinks> {
-        let (jobs, queues, mut all) = (&self.state.jobs, self.queues(), BTreeMap::<_, OmittedQueueLinks>::new());
+        let (jobs, queues, mut all) = (
+            &self.state.jobs,
+            self.queues(),
+            BTreeMap::<_, OmittedQueueLinks>::new(),
+        );
         for (id, join) in jobs
             .joins
             .iter()

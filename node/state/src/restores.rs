@@ -18,8 +18,8 @@ use wiber_protocol::{
     wire,
 };
 
-pub(crate) use self::part::{Group, Message, NeededCapacity, FinalPart, Part, Stamp, has_stamp};
-use crate::consumers::{RestoredJobs, Key};
+pub(crate) use self::part::{FinalPart, Group, Message, NeededCapacity, Part, Stamp, has_stamp};
+use crate::consumers::{Key, RestoredJobs};
 
 /// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
 /// are remembered.

@@ -26,7 +26,7 @@ use wiber_protocol::{
 use self::patch::Signature;
 use crate::{
     Checkpoint, Consumer, Delta, Key, Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
-    delta::{SumPurpose, DeltaSum},
+    delta::{DeltaSum, SumPurpose},
     journal::Changes,
 };
 

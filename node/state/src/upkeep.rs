@@ -107,8 +107,8 @@ impl UpkeepState {
         let deletes = walk.expired.is_some();
         let mut work = work_per_entry();
         let change = |topic: &mut Topic| {
-            let is_done =
-                work.take(WorkBudget::SEARCH) && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
+            let is_done = work.take(WorkBudget::SEARCH)
+                && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
             if let Some(cut) = walk.cut.filter(|_| is_done) {
                 topic.forget_places(cut);
             }

@@ -119,7 +119,7 @@ pub use crate::{
     entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},
     error::{Damage, OpenError},
     gap::{Gap, Patch},
-    log::{ReserveLoan, Log, FramePosition, Reserved, Scrubbed, is_damage},
+    log::{FramePosition, Log, ReserveLoan, Reserved, Scrubbed, is_damage},
     lost_tail::LostTail,
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,

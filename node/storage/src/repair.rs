@@ -45,7 +45,12 @@ pub(crate) fn apply_plan(
 }
 
 /// Creates a new log. The `vote` file is created last and marks the log as complete.
-fn make(leftovers: &[PathBuf], dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<OpenedLog, Failure> {
+fn make(
+    leftovers: &[PathBuf],
+    dir: &Path,
+    options: &LogOptions,
+    disk: &dyn Disk,
+) -> Result<OpenedLog, Failure> {
     unlink_all(leftovers, dir, disk)?;
     let stamp = options.stamp;
     let start = Start::default();

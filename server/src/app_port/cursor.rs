@@ -73,7 +73,11 @@ impl Cursor {
             Some(_) => {}
         }
         if record.line.offset <= self.following.end {
-            let until = account.spend(WaitingRateLimit::Records, size_of_body(&record.line), Instant::now());
+            let until = account.spend(
+                WaitingRateLimit::Records,
+                size_of_body(&record.line),
+                Instant::now(),
+            );
             self.pause = until.map(|until| Box::pin(sleep_until(until + PAUSE_STEP)));
         }
         let encoding = match codec {

@@ -151,7 +151,12 @@ impl Account {
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
     }
 
-    fn spend_units(&self, pace: WaitingRateLimit, units: impl Fn(u32) -> u32, now: Instant) -> Option<Instant> {
+    fn spend_units(
+        &self,
+        pace: WaitingRateLimit,
+        units: impl Fn(u32) -> u32,
+        now: Instant,
+    ) -> Option<Instant> {
         let Limits {
             messages_per_s,
             reads_per_s,
@@ -203,6 +208,9 @@ mod tests {
         let now = Instant::now();
         let account = Account::new(Limits::with(&["reads=1".to_owned()]).unwrap(), now);
         assert_eq!(account.spend(WaitingRateLimit::Records, 499 << 10, now), None);
-        assert_eq!(account.spend(WaitingRateLimit::Records, 99 << 10, now), Some(now + SECOND));
+        assert_eq!(
+            account.spend(WaitingRateLimit::Records, 99 << 10, now),
+            Some(now + SECOND)
+        );
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    refusal::{UnsubscribeReason, Refusal},
+    refusal::{Refusal, UnsubscribeReason},
     wire::{Codec, reply::Reply},
 };
 use crate::connections::{Charge, Connection};

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use super::{
     limits::{Account, Limits},
-    mailbox::{MailboxItem, Mailbox},
+    mailbox::{Mailbox, MailboxItem},
     payload::Payload,
-    refusal::{UnsubscribeReason, Refusal},
+    refusal::{Refusal, UnsubscribeReason},
     rights::PERSONAL_PREFIX,
     store::Store,
     user::User,
@@ -145,21 +145,31 @@ impl Roster {
             info: Some(client_info(who)),
         };
         match *event {
-            Event::Join { channel, who } => self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
-                Pushed::Join(visitor(who))
-            }),
-            Event::Leave { channel, who } => self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
-                Pushed::Leave(visitor(who))
-            }),
+            Event::Join { channel, who } => {
+                self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
+                    Pushed::Join(visitor(who))
+                })
+            }
+            Event::Leave { channel, who } => {
+                self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
+                    Pushed::Leave(visitor(who))
+                })
+            }
             Event::Typing { channel, who, data } => {
-                self.push(channel, WantedEvents::Typing, Some(who), MailboxItem::Frame, || {
-                    Pushed::Pub(Publication {
-                        data: embeddable(data),
-                        info: Some(client_info(who)),
-                        offset: 0,
-                        tags: [("event".to_owned(), "typing".to_owned())].into(),
-                    })
-                });
+                self.push(
+                    channel,
+                    WantedEvents::Typing,
+                    Some(who),
+                    MailboxItem::Frame,
+                    || {
+                        Pushed::Pub(Publication {
+                            data: embeddable(data),
+                            info: Some(client_info(who)),
+                            offset: 0,
+                            tags: [("event".to_owned(), "typing".to_owned())].into(),
+                        })
+                    },
+                );
             }
             Event::News { user, news } => {
                 let letter = |frame| MailboxItem::About((*news.channel).into(), frame);

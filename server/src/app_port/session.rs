@@ -89,7 +89,13 @@ impl Session {
         }
     }
 
-    async fn serve(&self, user: &User, seat: &RegisteredSocket, id: u32, request: Request) -> Result<(), Refusal> {
+    async fn serve(
+        &self,
+        user: &User,
+        seat: &RegisteredSocket,
+        id: u32,
+        request: Request,
+    ) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
             Request::Connect(_) => return Err(Refusal::OUT_OF_TURN),

@@ -147,7 +147,9 @@ pub(super) async fn check(
     match role.and_then(|role| require(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {
             request.extensions_mut().insert(role);
-            request.extensions_mut().insert(IsLocal(place == RequestOrigin::Local));
+            request
+                .extensions_mut()
+                .insert(IsLocal(place == RequestOrigin::Local));
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }

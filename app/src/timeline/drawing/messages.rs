@@ -6,7 +6,7 @@ use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     super::{
-        figure::{DrawnArrow, Hops, HalfArrow, HalfArrowEnd},
+        figure::{DrawnArrow, HalfArrow, HalfArrowEnd, Hops},
         labels::Line,
         marks::{Mark, Point, arrow_path},
         tell::{arrow_word, kind_name, leg_name},
@@ -93,7 +93,11 @@ impl Drawing<'_> {
         }
         Some(HalfArrow {
             path,
-            end: if lost { HalfArrowEnd::Lost } else { HalfArrowEnd::InFlight },
+            end: if lost {
+                HalfArrowEnd::Lost
+            } else {
+                HalfArrowEnd::InFlight
+            },
         })
     }
 

@@ -119,7 +119,8 @@ impl VoterConfigs<'_> {
     }
 
     fn is_majority(&self, counts: impl Fn(&MemberConfig) -> bool) -> bool {
-        let of_set = |set: &Vec<MemberConfig>| set.iter().filter(|voice| counts(voice)).count() * 2 > set.len();
+        let of_set =
+            |set: &Vec<MemberConfig>| set.iter().filter(|voice| counts(voice)).count() * 2 > set.len();
         !self.sets.is_empty() && self.sets.iter().all(of_set)
     }
 }

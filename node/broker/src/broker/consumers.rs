@@ -22,7 +22,7 @@ pub use wiber_state::Grant;
 use wiber_state::{Consumer, Key};
 
 pub use self::{
-    port::{ReceiverDemand, PullEndReason, FirstPull, NatsPort, OfferedMessage, Receivers, PullDemand},
+    port::{FirstPull, NatsPort, OfferedMessage, PullDemand, PullEndReason, ReceiverDemand, Receivers},
     served::NatsConsumer,
 };
 use super::{Broker, life::spawn_until};

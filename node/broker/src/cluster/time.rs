@@ -8,7 +8,9 @@ use wiber_protocol::{
     membership::Member,
     probe::{Probe, ProbeHead, name_crc},
 };
-use wiber_time::{ClockSync, MS, SyncEvent, Now, SECOND, US, Votes, clock_sync::ClockIdentity, peer::Outcome};
+use wiber_time::{
+    ClockSync, MS, Now, SECOND, SyncEvent, US, Votes, clock_sync::ClockIdentity, peer::Outcome,
+};
 
 use crate::{
     clock::ClusterClock,

@@ -16,7 +16,9 @@ use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{Job, OnSend, contact::WorkerContact, holding::DeadlineExtender, jobs::JobReader, load::PAGE_RECORDS};
+use super::{
+    Job, OnSend, contact::WorkerContact, holding::DeadlineExtender, jobs::JobReader, load::PAGE_RECORDS,
+};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };

@@ -117,7 +117,10 @@ mod tests {
 
     #[test]
     fn nobody_goes_on_while_no_majority_can_be_told() {
-        assert_eq!(judged(3, &[(2, OTHER)]), MajorityVerdict::Undecided(conflict(&[2])));
+        assert_eq!(
+            judged(3, &[(2, OTHER)]),
+            MajorityVerdict::Undecided(conflict(&[2]))
+        );
         // The log of the third node ends before the difference, so it fits both histories.
         assert_eq!(
             judged(3, &[(2, OTHER), (3, PREFIX)]),

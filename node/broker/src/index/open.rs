@@ -11,12 +11,12 @@ use wiber_folder::{
     atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
     data_dir::REBUILD,
 };
-use wiber_state::{Job, SumPurpose, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits};
+use wiber_state::{Job, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits, SumPurpose};
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{
-    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators, remembered_ids,
-    segment_file_name,
+    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators,
+    remembered_ids, segment_file_name,
 };
 
 /// The opened index and the restored state.

@@ -3,7 +3,7 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
-use wiber_state::{Change, Job, Packer, SumPurpose, SealedSegment, State};
+use wiber_state::{Change, Job, Packer, SealedSegment, State, SumPurpose};
 use wiber_storage::Log;
 
 use super::{Index, invalid, not_found, segment_file_name};

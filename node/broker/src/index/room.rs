@@ -88,7 +88,11 @@ impl Index {
 
     /// Reserves at least `size_bytes` bytes of disk space for the next snapshot. If the disk is full, the call fails
     /// and the earlier reservation stays.
-    pub(super) fn reserve_for_snapshot(&self, written: &mut SnapshotOnDisk, size_bytes: u64) -> io::Result<()> {
+    pub(super) fn reserve_for_snapshot(
+        &self,
+        written: &mut SnapshotOnDisk,
+        size_bytes: u64,
+    ) -> io::Result<()> {
         let path = temporary(&self.cut_path());
         let file = match self.disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&path),
@@ -116,7 +120,11 @@ impl Index {
     }
 
     /// Like [`Self::reserve_for_snapshot`], but returns `Ok` if the disk is full, because the callers try again later.
-    pub(super) fn reserve_if_possible(&self, written: &mut SnapshotOnDisk, size_bytes: u64) -> io::Result<()> {
+    pub(super) fn reserve_if_possible(
+        &self,
+        written: &mut SnapshotOnDisk,
+        size_bytes: u64,
+    ) -> io::Result<()> {
         match self.reserve_for_snapshot(written, size_bytes) {
             Err(error) if !is_full(&error) => Err(error),
             Ok(()) | Err(_) => Ok(()),

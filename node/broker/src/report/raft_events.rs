@@ -116,7 +116,13 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, stat
     *seen = now;
 }
 
-fn report_role(replica: &Replica, board: &StatusBoard, seen: &ReportedState, now: &ReportedState, voters: usize) {
+fn report_role(
+    replica: &Replica,
+    board: &StatusBoard,
+    seen: &ReportedState,
+    now: &ReportedState,
+    voters: usize,
+) {
     let (names, term) = (&board.names, now.term);
     let say = |role: Role, text: String| {
         tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");

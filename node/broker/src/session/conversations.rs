@@ -184,9 +184,10 @@ impl ConversationExtent {
 }
 
 async fn describe(replica: &Replica, topic: &str, person: &str) -> Result<Option<Conversation>, FetchError> {
-    let (Some(people), Some((extent, read))) =
-        (people_of(topic), ConversationExtent::with_markers(replica, topic).await?)
-    else {
+    let (Some(people), Some((extent, read))) = (
+        people_of(topic),
+        ConversationExtent::with_markers(replica, topic).await?,
+    ) else {
         return Ok(None);
     };
     let (own, other) = (usize::from(people[0] != person), usize::from(people[1] != person));

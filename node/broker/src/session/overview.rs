@@ -81,7 +81,12 @@ impl Session {
     }
 
     /// Returns `(matching holders, number of holders omitted)`. The limit is [`MAX_LISTED_WORKERS`].
-    async fn seats(&self, replica: &Replica, queue: Option<&str>, name: Option<&str>) -> (ListedHolders, u64) {
+    async fn seats(
+        &self,
+        replica: &Replica,
+        queue: Option<&str>,
+        name: Option<&str>,
+    ) -> (ListedHolders, u64) {
         let (mut seats, mut left_out) = (ListedHolders::new(), 0);
         let mut next = Some(Key::queue(queue.unwrap_or_default()));
         while let Some(first) = next.take() {

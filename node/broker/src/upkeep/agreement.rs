@@ -18,7 +18,7 @@ use wiber_state::mutant::{self, Mutant};
 use crate::{
     agreement::{
         Agreement, Comparison,
-        rule::{Agreed, VoterConfigs, MemberConfig},
+        rule::{Agreed, MemberConfig, VoterConfigs},
     },
     replica::{Replica, leader::Leader},
 };

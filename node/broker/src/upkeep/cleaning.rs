@@ -16,7 +16,7 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
-use wiber_state::{UsageSurvey, Usage};
+use wiber_state::{Usage, UsageSurvey};
 
 use super::disk_space::members::{self, Pressure};
 use crate::{

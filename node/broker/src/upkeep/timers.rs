@@ -30,7 +30,7 @@ use crate::{
     replica::{Replica, leader::Leader},
     write::{
         BATCH_BYTES, Stamper,
-        disk_space::{WritePurpose, RECORD_BYTES},
+        disk_space::{RECORD_BYTES, WritePurpose},
         purpose,
     },
 };

@@ -153,8 +153,13 @@ impl DiskSpace {
             // `Consuming` may use that space, because finishing jobs is then the only way to make progress.
             WritePurpose::Consuming if lacks_step => 0,
             WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
-            WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
-            WritePurpose::Expiry | WritePurpose::Copies | WritePurpose::TopicChange | WritePurpose::Replication => 0,
+            WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => {
+                extra_bytes
+            }
+            WritePurpose::Expiry
+            | WritePurpose::Copies
+            | WritePurpose::TopicChange
+            | WritePurpose::Replication => 0,
         };
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
     }

@@ -22,7 +22,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::disk_space::{DiskSpace, WritePurpose, RECORD_BYTES};
+use super::disk_space::{DiskSpace, RECORD_BYTES, WritePurpose};
 
 /// The size up to which a result counts as small, in bytes of body and headers. Replacing such a result with a
 /// tombstone would save hardly any space.

@@ -272,7 +272,9 @@ impl Bucket {
                         }
                         // A firewall or the bucket's policy may admit only the proxy.
                         Cause::Denied if !has_worked => {
-                            bail!(PermanentError(reason + self.proxy_hint.as_deref().unwrap_or_default()))
+                            bail!(PermanentError(
+                                reason + self.proxy_hint.as_deref().unwrap_or_default()
+                            ))
                         }
                         _ => bail!(PermanentError(reason)),
                     }

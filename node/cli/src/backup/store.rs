@@ -15,7 +15,7 @@ use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    s3::{FileMetadata, Bucket, ProxyOptions, SHORT_PATIENCE},
+    s3::{Bucket, FileMetadata, ProxyOptions, SHORT_PATIENCE},
     troubles::PermanentError,
 };
 use crate::exit::usage;

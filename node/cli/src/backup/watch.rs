@@ -9,7 +9,7 @@ use anyhow::bail;
 
 use super::{
     PAUSE,
-    claim::{self, Changed, WriterClaim, WouldMixBackups},
+    claim::{self, Changed, WouldMixBackups, WriterClaim},
     follow::Follower,
     troubles::Troubles,
 };

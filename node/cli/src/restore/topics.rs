@@ -14,7 +14,7 @@ use wiber_protocol::{
     upkeep::{Copied, Upkeep},
 };
 use wiber_state::{
-    Address, RestoreIo, Change, Command, Export, Snapshot, State, StateLimits, dead_letter_topic,
+    Address, Change, Command, Export, RestoreIo, Snapshot, State, StateLimits, dead_letter_topic,
 };
 
 use super::{

@@ -36,7 +36,10 @@ const HOST: &str = "127.0.0.1";
 
 /// Returns the path of a valid configuration whose ports are free, and its optional NATS ports that another `wiber up` has.
 /// Creates the file if there is none.
-pub(super) fn config(options: &UpOptions, claims: &mut ClaimedResources) -> anyhow::Result<(PathBuf, Vec<u16>)> {
+pub(super) fn config(
+    options: &UpOptions,
+    claims: &mut ClaimedResources,
+) -> anyhow::Result<(PathBuf, Vec<u16>)> {
     let named = options.config.clone().or_else(config_from_environment);
     let (is_named, default) = (named.is_some(), Path::new(DEFAULT_CONFIG));
     let path = named
@@ -163,7 +166,10 @@ fn node_lines(first: u16, first_nats: u16) -> String {
 }
 
 /// Returns the lines of three nodes, at the first of `firsts` where all their ports are free.
-fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut ClaimedResources) -> anyhow::Result<String> {
+fn free_nodes(
+    firsts: impl IntoIterator<Item = u16>,
+    claims: &mut ClaimedResources,
+) -> anyhow::Result<String> {
     let mut taken = Vec::new();
     for first in firsts {
         let text = format!(
@@ -340,7 +346,8 @@ pub(super) fn gateway_port(claims: &mut ClaimedResources) -> u16 {
 }
 
 fn claim_free(port: u16, claims: &mut ClaimedResources) -> bool {
-    let claim = |claims: &mut ClaimedResources| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
+    let claim =
+        |claims: &mut ClaimedResources| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
     claims.attempt(claim).is_ok()
 }
 

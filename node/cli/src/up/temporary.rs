@@ -76,7 +76,10 @@ pub(super) async fn run() -> anyhow::Result<ExitCode> {
 
 /// Runs a cluster until stdin is closed, and discards it.
 pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<ExitCode> {
-    let (mut end, mut claims) = (End::new().context("cannot wait for signals")?, ClaimedResources::default());
+    let (mut end, mut claims) = (
+        End::new().context("cannot wait for signals")?,
+        ClaimedResources::default(),
+    );
     let (text, config) = setup::temporary_config(&mut claims)?;
     let folder = env::temp_dir().join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
     let cannot_create = || format!("cannot create {}; set TMPDIR to another folder", folder.display());

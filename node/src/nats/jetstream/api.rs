@@ -112,7 +112,9 @@ impl Call {
         let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
         let allowed = match session.consumer(stream, name) {
             // Such a pull goes by the current filters, which this node may not know yet.
-            Err(Forbidden::Subjects { .. }) if stage != CallStage::Current && does_not_wait() => return false,
+            Err(Forbidden::Subjects { .. }) if stage != CallStage::Current && does_not_wait() => {
+                return false;
+            }
             found => found.map_err(|reason| format!("403 {reason}")),
         };
         let pulled = allowed.and_then(|consumer| {

@@ -56,7 +56,12 @@ pub(super) fn start(jetstream: Arc<JetStream>, session: Session) -> mpsc::Sender
     sender
 }
 
-async fn submit(jetstream: &JetStream, session: &Session, mut steps: RequestQueue, started: mpsc::Sender<Started>) {
+async fn submit(
+    jetstream: &JetStream,
+    session: &Session,
+    mut steps: RequestQueue,
+    started: mpsc::Sender<Started>,
+) {
     // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
     let mut missed_deadline = None;
     let mut unanswered = Unanswered::default();
@@ -70,7 +75,9 @@ async fn submit(jetstream: &JetStream, session: &Session, mut steps: RequestQueu
                 Some(Started::Batch(submitted, steps.note_submitted()))
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
-            QueuedRequest::Call(call) if !unanswered.has_change() && call.pull(jetstream, session, CallStage::Arrived) => {
+            QueuedRequest::Call(call)
+                if !unanswered.has_change() && call.pull(jetstream, session, CallStage::Arrived) =>
+            {
                 None
             }
             QueuedRequest::Call(call) => {

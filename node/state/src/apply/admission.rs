@@ -116,7 +116,11 @@ impl State {
 
     /// Returns the reason to refuse a message, or `None` to store it. The id is checked before conditions such as an
     /// expected offset. So a retry of a stored message is reported as a duplicate, not as a failed condition.
-    pub(super) fn refusal<'a>(&self, record: &'a Record, claims: &mut NeededCapacity<'a>) -> Option<PublishOutcome> {
+    pub(super) fn refusal<'a>(
+        &self,
+        record: &'a Record,
+        claims: &mut NeededCapacity<'a>,
+    ) -> Option<PublishOutcome> {
         let extras = record.extras();
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);

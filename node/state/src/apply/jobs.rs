@@ -40,7 +40,7 @@ pub use self::steps::fingerprint;
 use crate::{
     State,
     consumers::{JobEvent, Key, Report},
-    jobs::{Card, End, Register, StoredAttempt, VersionSighting, Signal, Slot, digest},
+    jobs::{Card, End, Register, Signal, Slot, StoredAttempt, VersionSighting, digest},
     mutant::{self, Mutant},
 };
 

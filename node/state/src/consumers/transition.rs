@@ -19,7 +19,7 @@
 
 use wiber_protocol::jobs::JobState;
 
-use super::job::{Failure, EndReason, LOSSES_TO_ISOLATE, LaneId, Pending, PendingPlace, StepUse};
+use super::job::{EndReason, Failure, LOSSES_TO_ISOLATE, LaneId, Pending, PendingPlace, StepUse};
 use crate::mutant::{self, Mutant};
 
 /// Something that happens to a pending job. Each `due_ms` is the time of the replicated clock from which the job can be delivered
@@ -271,7 +271,9 @@ impl Transition<'_> {
             Self::Deleted(fate) => (job.fate, job.error) = (Some(fate), None),
             Self::Lapsed => job.delivery = 0,
 
-            Self::Dead { letter, parks: true } => (job.place, job.copy) = (PendingPlace::Parked, Some(letter)),
+            Self::Dead { letter, parks: true } => {
+                (job.place, job.copy) = (PendingPlace::Parked, Some(letter))
+            }
             Self::Acknowledged
             | Self::Terminated
             | Self::Dead { parks: false, .. }

@@ -20,7 +20,7 @@ use wiber_protocol::{
 use super::Export;
 use crate::{
     Due, Topic,
-    jobs::{Card, ParentLink, Packed, Phase, Slot, StepStage},
+    jobs::{Card, Packed, ParentLink, Phase, Slot, StepStage},
     mutant::{self, Mutant},
     restores::{Message, Part},
     shift::TimeShift,

@@ -72,6 +72,9 @@ mod tests {
         assert_eq!(count(last - 1), Some(2));
         let first_kept = last - ROWS as u64 / 2;
         assert_eq!((count(first_kept), count(first_kept - 1)), (Some(ROWS), None));
-        assert_eq!(RecentTopics::starting_at(5).rows_from(4).map(Iterator::count), None);
+        assert_eq!(
+            RecentTopics::starting_at(5).rows_from(4).map(Iterator::count),
+            None
+        );
     }
 }

@@ -11,7 +11,7 @@ use wiber_protocol::{
 
 use super::{
     labels::Label,
-    step::{ReportedProgress, ParentLink, StoredStep},
+    step::{ParentLink, ReportedProgress, StoredStep},
 };
 use crate::delayed::Due;
 

@@ -71,9 +71,9 @@ impl UsageSurvey {
                 for (_, origin, bytes) in delayed.by_ref().take(step_size()) {
                     self.add(state, LogLocation::Origin(origin.log_index), weight(1, bytes));
                 }
-                delayed
-                    .next()
-                    .map_or(SurveyPosition::Done, |(due, origin, _)| SurveyPosition::Delayed(due, origin))
+                delayed.next().map_or(SurveyPosition::Done, |(due, origin, _)| {
+                    SurveyPosition::Delayed(due, origin)
+                })
             }
             SurveyPosition::Done => return false,
         };

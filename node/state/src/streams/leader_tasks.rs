@@ -105,7 +105,12 @@ impl LeaderTasks {
 
     /// Removes tasks of `stream` until the budget `work` is used up. If `below` is given, removes only the schedules
     /// below that offset. Returns true if the removal is complete.
-    pub(crate) fn remove_some(&mut self, stream: &Arc<str>, below: Option<u64>, work: &mut WorkBudget) -> bool {
+    pub(crate) fn remove_some(
+        &mut self,
+        stream: &Arc<str>,
+        below: Option<u64>,
+        work: &mut WorkBudget,
+    ) -> bool {
         let (kind, end) = below.map_or((LeaderTaskKind::Advisory, u64::MAX), |offset| {
             (LeaderTaskKind::Schedule, offset)
         });

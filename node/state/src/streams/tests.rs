@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::*;
-use crate::{Applied, Change, Consumer, Delivery, Key, Plan, State, ChoiceLimits, consumers::NodeRotation};
+use crate::{Applied, Change, ChoiceLimits, Consumer, Delivery, Key, Plan, State, consumers::NodeRotation};
 
 /// A state with the stream `S`, whose ids are duplicates for a second.
 struct Case {
@@ -154,8 +154,12 @@ impl Case {
     fn deliver(&mut self) -> Vec<(u64, u64)> {
         let key = Key::nats("S", "c");
         let plan = |skip_to| {
-            self.state
-                .plan(&key, self.consumer(), self.clock_ms, ChoiceLimits::records(10, skip_to))
+            self.state.plan(
+                &key,
+                self.consumer(),
+                self.clock_ms,
+                ChoiceLimits::records(10, skip_to),
+            )
         };
         let is_searching = |plan: &Plan| plan.is_unfinished && plan.offsets.is_empty();
         let plans = std::iter::successors(Some(plan(0)), |last| {

@@ -150,7 +150,12 @@ impl Topic {
     /// Tells cleaning where the topic's live records are, from the offset `start` on. Calls `report(location in the
     /// log, weight)` for each table row or range of records. Stops after `limit` rows or spans, and then returns the
     /// offset at which to continue.
-    pub(crate) fn survey(&self, start: u64, limit: usize, mut report: impl FnMut(LogLocation, u64)) -> Option<u64> {
+    pub(crate) fn survey(
+        &self,
+        start: u64,
+        limit: usize,
+        mut report: impl FnMut(LogLocation, u64),
+    ) -> Option<u64> {
         let rows = || {
             self.table()
                 .into_iter()
@@ -169,7 +174,10 @@ impl Topic {
             let mut first = span.first;
             while first < span.end() {
                 let (home, beyond) = match self.copied_run(first) {
-                    Some(run) => (LogLocation::Origin(run.log_index), span.end().min(run.last_offset + 1)),
+                    Some(run) => (
+                        LogLocation::Origin(run.log_index),
+                        span.end().min(run.last_offset + 1),
+                    ),
                     None => (LogLocation::Segment(span.segment), span.end()),
                 };
                 report(home, weight(beyond - first, span.bytes_of(beyond - first)));

@@ -196,7 +196,14 @@ impl Topic {
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
         for row in rows.take_while(|row| row.offset < before) {
             let is_selected = purge.selects(row.key());
-            if !work.take(filter_work + if is_selected { WorkBudget::REMOVAL } else { WorkBudget::VISIT }) {
+            if !work.take(
+                filter_work
+                    + if is_selected {
+                        WorkBudget::REMOVAL
+                    } else {
+                        WorkBudget::VISIT
+                    },
+            ) {
                 purge.next = row.offset;
                 return (offsets, false);
             }

@@ -121,7 +121,12 @@ impl Log {
             return Err(named(io::Error::other("the header is damaged")));
         }
         let range = FrameRange::from(segment, &path, from);
-        let entries = read_entries(&*file, range, WantedEntries::range(from, segment.end_index), max_bytes)?;
+        let entries = read_entries(
+            &*file,
+            range,
+            WantedEntries::range(from, segment.end_index),
+            max_bytes,
+        )?;
         let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
         let next = from + entries.len() as u64;
         // The next check must read the disk, not the cache.

@@ -2,8 +2,8 @@
 //! node's monotonic time to cluster time.
 
 use super::{
-    BOOTSTRAP_WAIT_NS, ClockSync, FOLLOW_PPB, FOLLOW_S, LEAVE_DELAY_NS, SyncEvent, Now, STEP_NS, SYNCHRONISED_NS,
-    news::span,
+    BOOTSTRAP_WAIT_NS, ClockSync, FOLLOW_PPB, FOLLOW_S, LEAVE_DELAY_NS, Now, STEP_NS, SYNCHRONISED_NS,
+    SyncEvent, news::span,
 };
 use crate::{
     Interval, MS,

@@ -1,6 +1,6 @@
 //! Finds the wall clocks that disagree with the majority.
 
-use super::{ClockSync, SyncEvent, Now, TOLERANCE_NS, View};
+use super::{ClockSync, Now, SyncEvent, TOLERANCE_NS, View};
 use crate::{Interval, marzullo::agreement};
 
 impl ClockSync {

@@ -3,7 +3,7 @@
 
 mod steps_back;
 
-use wiber_time::{MS, SyncEvent, SECOND, US};
+use wiber_time::{MS, SECOND, SyncEvent, US};
 
 use crate::support::{LOOPBACK, Machine, Net, SeededRng, World};
 

@@ -4,7 +4,9 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use wiber_protocol::probe::ClockAnswer;
-use wiber_time::{ClockSync, MS, SyncEvent, Now, SECOND, Stamp, US, clock_sync::ClockIdentity, drifted, peer::Outcome};
+use wiber_time::{
+    ClockSync, MS, Now, SECOND, Stamp, SyncEvent, US, clock_sync::ClockIdentity, drifted, peer::Outcome,
+};
 
 /// A small random number generator (splitmix64) whose seed makes runs repeatable.
 pub(crate) struct SeededRng(pub(crate) u64);

@@ -70,7 +70,12 @@ impl Session {
         Ok(())
     }
 
-    pub(super) async fn refresh(&self, user: &User, seat: &RegisteredSocket, token: &str) -> Result<Refreshed, Refusal> {
+    pub(super) async fn refresh(
+        &self,
+        user: &User,
+        seat: &RegisteredSocket,
+        token: &str,
+    ) -> Result<Refreshed, Refusal> {
         let claims = match Claims::verify(&self.port.keys, token, None, now_ms()) {
             // After an error in the answer, an SDK would not connect again.
             Err(refusal) if refusal == Refusal::EXPIRED_TOKEN => return Err(Refusal::EXPIRED),

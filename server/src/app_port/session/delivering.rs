@@ -16,7 +16,7 @@ use super::{
 use crate::app_port::{
     cursor::{Cursor, Stop},
     mailbox::MailboxItem,
-    refusal::{UnsubscribeReason, Refusal},
+    refusal::{Refusal, UnsubscribeReason},
     rights::Right,
     user::User,
     wire::reply::{Pushed, Reply, Repositioned},
@@ -38,7 +38,9 @@ impl Session {
                 (MailboxItem::About(channel, frame), Some(user)) if user.may(Right::Subscribe, &channel) => {
                     frames.push(frame);
                 }
-                (MailboxItem::End(channel, ending), Some(user)) => self.end(&mut state, user, &channel, ending),
+                (MailboxItem::End(channel, ending), Some(user)) => {
+                    self.end(&mut state, user, &channel, ending)
+                }
                 (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
             }
         }

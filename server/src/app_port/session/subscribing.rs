@@ -6,9 +6,9 @@ use super::{Session, State};
 use crate::{
     app_port::{
         cursor::Cursor,
-        refusal::{UnsubscribeReason, Refusal},
+        refusal::{Refusal, UnsubscribeReason},
         rights::Right,
-        roster::{WantedEvents, Listener},
+        roster::{Listener, WantedEvents},
         store::Following,
         token::Claims,
         user::User,

@@ -10,7 +10,7 @@ use wiber_protocol::conversation::{Conversation, MAX_CONVERSATIONS};
 use super::Store;
 use crate::{
     app_port::{
-        limits::{WaitingRateLimit, Rate},
+        limits::{Rate, WaitingRateLimit},
         position::{Epoch, StoredOffsets},
         refusal::Refusal,
         rights::{PERSONAL_PREFIX, Right},

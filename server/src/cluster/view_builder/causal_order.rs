@@ -86,6 +86,9 @@ mod tests {
     fn the_terms_of_a_new_cluster_start_again() {
         let mut order = CausalOrder::default();
         order.place(Some(ClusterId(1)), (9, TermPhase::Leads), 1_000);
-        assert_eq!(order.place(Some(ClusterId(2)), (1, TermPhase::Asks), 5_000), 5_000);
+        assert_eq!(
+            order.place(Some(ClusterId(2)), (1, TermPhase::Asks), 5_000),
+            5_000
+        );
     }
 }

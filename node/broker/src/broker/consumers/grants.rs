@@ -176,7 +176,8 @@ impl<'a> Grants<'a> {
         for &(offset, attempts) in &delivery.exhausted {
             self.served.advise_exhausted(offset, attempts);
         }
-        if let Some(OpenRequest { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
+        if let Some(OpenRequest { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver)
+        {
             self.advanced_to = None;
             return Some(Granted { delivery, added });
         }

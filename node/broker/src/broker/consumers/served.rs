@@ -16,7 +16,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::{Broker, PullEndReason, NatsPort, Receivers};
+use super::{Broker, NatsPort, PullEndReason, Receivers};
 use crate::{jetstream::config::ConsumerConfig, replica::Replica};
 
 /// A NATS consumer on this node. A port gets it from [`crate::Session::consumer`].

@@ -105,7 +105,12 @@ mod tests {
 
     /// Decides about a node with the Raft id 9 and this name in a cluster of the leader n1, n2 (which does not answer),
     /// and the learner n3. Their Raft ids are 1 to 3.
-    fn decide_for(name: &str, host: &str, requested: Option<&RequestedChange>, is_awaited: bool) -> Admission {
+    fn decide_for(
+        name: &str,
+        host: &str,
+        requested: Option<&RequestedChange>,
+        is_awaited: bool,
+    ) -> Admission {
         decide_for_id(9, name, host, requested, is_awaited)
     }
 

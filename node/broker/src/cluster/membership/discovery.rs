@@ -128,7 +128,12 @@ impl Discovery {
                 formed = self.identity.announced() => (DiscoveryAction::Adopt(formed), Vec::new()),
                 decided = round => decided,
             };
-            if self.join_only && matches!(step, DiscoveryAction::Bootstrap { .. } | DiscoveryAction::WaitForFounder { .. }) {
+            if self.join_only
+                && matches!(
+                    step,
+                    DiscoveryAction::Bootstrap { .. } | DiscoveryAction::WaitForFounder { .. }
+                )
+            {
                 step = DiscoveryAction::Conflict {
                     reason:
                         "this node was started with --rebuild, but no other node has data to copy; start it \
@@ -162,7 +167,9 @@ impl Discovery {
                     }
                     tokio::time::sleep(JOIN_PAUSE).await;
                 }
-                DiscoveryAction::Wait { .. } | DiscoveryAction::WaitForFounder { .. } | DiscoveryAction::Conflict { .. } => {}
+                DiscoveryAction::Wait { .. }
+                | DiscoveryAction::WaitForFounder { .. }
+                | DiscoveryAction::Conflict { .. } => {}
             }
             pause = ROUND_PAUSE;
         }

@@ -87,7 +87,11 @@ pub(crate) enum Refusal {
 
 /// Returns the next step of `change`. `is_begun` says whether the leader has already accepted the change, so that an
 /// earlier step may have been done. Then it is no error if the member to remove is gone, or if the new member has joined.
-pub(crate) fn next_step(change: &Change, is_begun: bool, now: &LeaderView) -> Result<MembershipAction, Refusal> {
+pub(crate) fn next_step(
+    change: &Change,
+    is_begun: bool,
+    now: &LeaderView,
+) -> Result<MembershipAction, Refusal> {
     let is_voter = |name: &str| now.voters.values().any(|voter| voter == name);
     match change {
         Change::Add { id } if is_voter(id) => Ok(MembershipAction::Done),
@@ -276,7 +280,11 @@ mod tests {
 
     #[test]
     fn the_leader_hands_leadership_over_before_it_is_removed() {
-        check(&remove("n1"), &voters(&["n1", "n2", "n3"]), &MembershipAction::HandOver);
+        check(
+            &remove("n1"),
+            &voters(&["n1", "n2", "n3"]),
+            &MembershipAction::HandOver,
+        );
         check(
             &replace("n1", "n4"),
             &voters(&["n1", "n2", "n3"]),
@@ -344,7 +352,11 @@ mod tests {
         let replaced = voters(&["n1", "n2", "n4"]);
         assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(MembershipAction::Done));
         // The only voter cannot hand over. The new member first joins beside it.
-        check(&replace("n1", "n4"), &voters(&["n1"]), &MembershipAction::AwaitJoin);
+        check(
+            &replace("n1", "n4"),
+            &voters(&["n1"]),
+            &MembershipAction::AwaitJoin,
+        );
         let both = voters(&["n1", "n4"]);
         assert_eq!(next(&replace("n1", "n4"), &both), Ok(MembershipAction::HandOver));
     }

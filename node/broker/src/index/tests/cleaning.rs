@@ -14,7 +14,7 @@ use super::*;
 use crate::{
     read::live::LiveReader,
     upkeep::{
-        cleaning::{Plan, CleaningRound, decide},
+        cleaning::{CleaningRound, Plan, decide},
         timers,
     },
 };
@@ -139,9 +139,12 @@ impl Case {
         let step = match decide(&survey.finish(), 0) {
             None => return,
             Some(Plan::Cut(last_index)) => Upkeep::Cut { last_index },
-            Some(Plan::Copy(last)) => {
-                Upkeep::Chunk(CleaningRound::new(self.reader(), last).next_chunk().unwrap().unwrap())
-            }
+            Some(Plan::Copy(last)) => Upkeep::Chunk(
+                CleaningRound::new(self.reader(), last)
+                    .next_chunk()
+                    .unwrap()
+                    .unwrap(),
+            ),
         };
         let record = self.record();
         self.publish(vec![record]);

@@ -11,11 +11,11 @@ use std::{
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
 
-use super::{Message, Publisher, NodeFreshness};
+use super::{Message, NodeFreshness, Publisher};
 use crate::{
     broker::{
         Broker,
-        consumers::{PullEndReason, NatsPort},
+        consumers::{NatsPort, PullEndReason},
     },
     platform::transport::Connection,
     rights::Rights,

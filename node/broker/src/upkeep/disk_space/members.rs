@@ -18,7 +18,7 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{
     replica::Replica,
-    write::disk_space::{PERIOD, WritePurpose, UNLIMITED},
+    write::disk_space::{PERIOD, UNLIMITED, WritePurpose},
 };
 
 /// How often the leader asks for disk reports while disk space is scarce. Applies only while the log changes and no

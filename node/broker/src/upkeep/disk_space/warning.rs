@@ -22,7 +22,11 @@ pub(crate) struct DiskMeasurement {
     pub filling: Option<Filling>,
 }
 
-pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &mut History) -> DiskMeasurement {
+pub(crate) async fn judge(
+    replica: Option<&Replica>,
+    size: DiskSize,
+    history: &mut History,
+) -> DiskMeasurement {
     let disk = |forecast: Forecast| {
         Some(DiskStatus {
             size_bytes: size.size_bytes,

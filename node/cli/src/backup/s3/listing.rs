@@ -35,7 +35,8 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn parse(body: &[u8]) -> anyhow::Result<Self> {
-        let (mut page, mut file, mut is_encoded) = (Self::default(), <(String, FileMetadata)>::default(), false);
+        let (mut page, mut file, mut is_encoded) =
+            (Self::default(), <(String, FileMetadata)>::default(), false);
         let (mut path, mut content) = (Vec::new(), String::new());
         for token in Tokenizer::from(str::from_utf8(body)?.trim_start()) {
             match token? {

@@ -25,8 +25,8 @@ use wiber_protocol::{
 
 use super::{JobHandle, requests::line_of};
 use crate::{
-    Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::ConnectionPurpose, link::ENDED,
-    reasons::Reasons, wire::Wire,
+    Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::ConnectionPurpose,
+    link::ENDED, reasons::Reasons, wire::Wire,
 };
 
 /// Further waits are sent when the node has answered some of this many commands.

@@ -277,7 +277,8 @@ impl Member {
                 | Reply::Redirect { .. }
                 | Reply::Unavailable { .. },
             ) => {}
-            (OpenCommand::Ack(_), Reply::NotDelivered { .. } | Reply::NoSuchGroup { .. }) if self.is_moved => {}
+            (OpenCommand::Ack(_), Reply::NotDelivered { .. } | Reply::NoSuchGroup { .. })
+                if self.is_moved => {}
             _ => world.fail(format!(
                 "{node} answered {asked:?} in {group} of {topic} with {reply:?}"
             )),

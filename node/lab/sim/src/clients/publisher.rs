@@ -10,7 +10,7 @@ use crate::{
     count::Count,
     dice::Dice,
     say,
-    world::oracle::{Headers, Ids, Publish, AckedPosition},
+    world::oracle::{AckedPosition, Headers, Ids, Publish},
 };
 
 /// Maximum number of records that the client sends at once.
@@ -266,7 +266,9 @@ impl Publisher {
                 id,
                 offset,
                 logical_time,
-            }) if !pending.has_id || id == pending.key => acknowledged(AckedPosition { offset, logical_time }, true),
+            }) if !pending.has_id || id == pending.key => {
+                acknowledged(AckedPosition { offset, logical_time }, true)
+            }
             Some(Reply::Redirected { id }) if !pending.has_id || id == pending.key => {
                 acknowledged(AckedPosition::default(), true)
             }

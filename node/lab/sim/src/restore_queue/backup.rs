@@ -9,7 +9,7 @@ use wiber_protocol::{
     restore::Begun,
     rpc::PublishOutcome,
 };
-use wiber_state::{Address, RestoreIo, Change, Export, Snapshot, State, StateLimits};
+use wiber_state::{Address, Change, Export, RestoreIo, Snapshot, State, StateLimits};
 
 use super::{Checked, QUEUE};
 use crate::cluster::Cluster;

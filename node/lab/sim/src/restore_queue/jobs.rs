@@ -99,7 +99,12 @@ impl Jobs {
             }
         }
         // These have the same keys, so some wait for locks.
-        let undelivered = [PlannedState::Waiting, PlannedState::Cancelled, PlannedState::Delayed, PlannedState::Withdrawn];
+        let undelivered = [
+            PlannedState::Waiting,
+            PlannedState::Cancelled,
+            PlannedState::Delayed,
+            PlannedState::Withdrawn,
+        ];
         for (key, fate) in (0..count).zip(undelivered.into_iter().cycle()) {
             let mut job = job(key);
             if matches!(fate, PlannedState::Delayed | PlannedState::Withdrawn) {
@@ -117,7 +122,12 @@ impl Jobs {
     }
 
     /// Pulls a job, gives it its fate, and returns its id.
-    async fn answer_next(&mut self, client: &Client, fate: PlannedState, children: usize) -> anyhow::Result<String> {
+    async fn answer_next(
+        &mut self,
+        client: &Client,
+        fate: PlannedState,
+        children: usize,
+    ) -> anyhow::Result<String> {
         let group = client.group(QUEUE, QUEUE_GROUP);
         let job = group.pull(1, QUIET).await?.pop().context("no job is delivered")?;
         let (receipt, failure) = (
@@ -184,7 +194,12 @@ impl Jobs {
         for id in with(&[PlannedState::Retrying, PlannedState::Delayed]) {
             client.job(queue, &id).retry().await?;
         }
-        let left = work(with(&[PlannedState::Retrying, PlannedState::Delayed, PlannedState::Parent])).await?;
+        let left = work(with(&[
+            PlannedState::Retrying,
+            PlannedState::Delayed,
+            PlannedState::Parent,
+        ]))
+        .await?;
         ensure!(left.is_empty(), "these undone jobs never run: {left:?}");
         Ok(())
     }

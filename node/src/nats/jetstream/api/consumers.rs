@@ -11,7 +11,7 @@ use wiber_broker::{
     streams::Action,
 };
 
-use super::{ApiResult, Api, page, with_versions};
+use super::{Api, ApiResult, page, with_versions};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -13,7 +13,7 @@ use wiber_broker::{
 };
 use wiber_protocol::record::Record;
 
-use super::{ApiResult, Api};
+use super::{Api, ApiResult};
 
 /// Why a direct request gets no message.
 pub(super) enum NotSent {

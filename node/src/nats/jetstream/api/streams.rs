@@ -7,7 +7,7 @@ use wiber_broker::{
     streams::{PurgeRequest, StreamInfo},
 };
 
-use super::{ApiResult, Api, page, with_versions};
+use super::{Api, ApiResult, page, with_versions};
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;

@@ -9,7 +9,7 @@ use wiber_broker::{
     streams::{LEADER_TIMEOUT, Totals},
 };
 
-use super::{ApiResult, Api, unless_deleted};
+use super::{Api, ApiResult, unless_deleted};
 use crate::nats::jetstream::JetStream;
 
 /// How much `/jsz` lists.

@@ -6,7 +6,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use tokio::time::Instant;
 use wiber_broker::{
-    consumers::{ReceiverDemand, PullEndReason, FirstPull, PullDemand},
+    consumers::{FirstPull, PullDemand, PullEndReason, ReceiverDemand},
     jetstream::config::ConsumerConfig,
 };
 

@@ -10,7 +10,7 @@ use tokio::{
 };
 use wiber_broker::{
     Session,
-    consumers::{ReceiverDemand, PullEndReason, NatsConsumer, OfferedMessage, Receivers},
+    consumers::{NatsConsumer, OfferedMessage, PullEndReason, ReceiverDemand, Receivers},
     jetstream::config::ConsumerConfig,
 };
 

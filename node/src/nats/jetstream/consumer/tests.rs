@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_broker::{
     Broker,
-    consumers::{ReceiverDemand, Grant},
+    consumers::{Grant, ReceiverDemand},
     jetstream::{
         acks::{self, AckSubject},
         config,

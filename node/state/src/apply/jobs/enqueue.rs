@@ -18,7 +18,7 @@ use crate::{
     command::Command,
     consumers::Key,
     delayed::Due,
-    jobs::{Cancellation, Card, UniqueClaim, Signal, Slot, digest},
+    jobs::{Cancellation, Card, Signal, Slot, UniqueClaim, digest},
     mutant::{self, Mutant},
 };
 

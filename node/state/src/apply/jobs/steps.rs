@@ -23,7 +23,7 @@ use wiber_protocol::{
 use crate::{
     Key, State,
     apply::admission::Author,
-    jobs::{ReportedProgress, Card, Slot, StepStage, StoredStep},
+    jobs::{Card, ReportedProgress, Slot, StepStage, StoredStep},
     mutant::{self, Mutant},
 };
 
@@ -385,7 +385,8 @@ impl State {
                 return Err(StepRefusal::TooManySignals);
             }
             None => Plan {
-                stage: Some(StepStage::Early { print }).filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
+                stage: Some(StepStage::Early { print })
+                    .filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
                 ..Plan::default()
             },
         };

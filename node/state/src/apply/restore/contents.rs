@@ -23,7 +23,7 @@ use crate::{
     jobs::{Child, Phase, Register},
     mutant::{self, Mutant},
     next_lamport,
-    restores::{MAX_STAGED_BYTES, Message, NeededCapacity, FinalPart, Restore},
+    restores::{FinalPart, MAX_STAGED_BYTES, Message, NeededCapacity, Restore},
     topic::Arrival,
 };
 
@@ -101,7 +101,11 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> RestoreResult<PublishOutcome> {
+    pub(super) fn restore_message(
+        &mut self,
+        record: &Record,
+        message: Message,
+    ) -> RestoreResult<PublishOutcome> {
         let extras = record.extras();
         // Check the limit again, because other clients may have stored records since the restore began.
         let has_room = self.topics.totals().limited_records <= self.cluster_limits().tracked_records;

@@ -42,7 +42,8 @@ impl Consumers {
     ) -> Option<Vec<(Key, Grant)>> {
         let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
         for key in self.busy(name) {
-            work.take(WorkBudget::REMOVAL + offsets.len() as u64).then_some(())?;
+            work.take(WorkBudget::REMOVAL + offsets.len() as u64)
+                .then_some(())?;
             let mut own = Vec::new();
             for offset in self.get(key).into_iter().flat_map(|of| of.lost(start, offsets)) {
                 if FormatRules::of(env.now.format).weighs_all_work() {

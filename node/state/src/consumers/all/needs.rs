@@ -51,7 +51,9 @@ impl Consumers {
             match consumer.pending().get(&offset).map(|pending| pending.place) {
                 Some(PendingPlace::Held) => true,
                 Some(PendingPlace::Parked) => false,
-                Some(PendingPlace::Waiting | PendingPlace::Queued | PendingPlace::Due | PendingPlace::Watched) => is_stored,
+                Some(
+                    PendingPlace::Waiting | PendingPlace::Queued | PendingPlace::Due | PendingPlace::Watched,
+                ) => is_stored,
                 None => is_stored && consumer.backlog.awaits(offset, consumer.source(key, topics)),
             }
         })

@@ -112,7 +112,12 @@ impl Observers {
     }
 
     /// Adds a step to the history and the meter.
-    pub(crate) fn add_step(&mut self, kind: StepKind, seen: ObservedJob<'_>, context: &Context<'_>) -> &mut HistoryEvent {
+    pub(crate) fn add_step(
+        &mut self,
+        kind: StepKind,
+        seen: ObservedJob<'_>,
+        context: &Context<'_>,
+    ) -> &mut HistoryEvent {
         self.meter
             .note(kind, (seen.offset, seen.job), context.date_ms, seen.lane);
         self.history.add(kind, seen.offset, Some(seen.job), context)

@@ -114,7 +114,13 @@ impl Consumer {
 
     /// Returns what [`Self::choose`] would do at `now_ms`, ignoring isolated jobs. With lanes, the result is only an
     /// estimate.
-    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: ChoiceLimits, room: SharedCapacity) -> Plan {
+    pub(crate) fn plan(
+        &self,
+        source: Source<'_>,
+        now_ms: u64,
+        wanted: ChoiceLimits,
+        room: SharedCapacity,
+    ) -> Plan {
         let (pending, mut plan) = (self.pending(), self.backlog.empty_plan(wanted.skip_to, source));
         if self.is_halted(now_ms) {
             return plan;
@@ -230,11 +236,12 @@ impl Consumer {
             if taken >= wanted.count || bytes >= wanted.max_bytes {
                 return false;
             }
-            let (offset, lane) = match self.next_in_lanes(wanted.takes == EligibleJobs::Any, &mut steps, context) {
-                NextChoice::Job(offset, lane) => (offset, lane),
-                NextChoice::Unfinished => return true,
-                NextChoice::Nothing => return false,
-            };
+            let (offset, lane) =
+                match self.next_in_lanes(wanted.takes == EligibleJobs::Any, &mut steps, context) {
+                    NextChoice::Job(offset, lane) => (offset, lane),
+                    NextChoice::Unfinished => return true,
+                    NextChoice::Nothing => return false,
+                };
             if wanted.max_bytes < u64::MAX {
                 bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
             }

@@ -394,9 +394,12 @@ fn a_crashing_job_is_not_overtaken_by_its_lane_for_ever() {
 fn a_plan_offers_only_jobs_and_members_hear_only_of_lost_ones() {
     let mut case = Case::with_lanes("1231", |group| group.keys = Some("n.1".into()));
     assert_eq!([case.take(1), case.take(1)].concat(), [1]);
-    let plan = case
-        .state
-        .plan(&Key::group("t", "g"), case.group(), 0, ChoiceLimits::records(9, 0));
+    let plan = case.state.plan(
+        &Key::group("t", "g"),
+        case.group(),
+        0,
+        ChoiceLimits::records(9, 0),
+    );
     assert_eq!(plan.offsets, [4]);
 
     let mut case = Case::with_lanes("abbaa", |group| group.lane_max_running = Some(Some(1)));

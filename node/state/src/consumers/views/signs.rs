@@ -97,8 +97,9 @@ impl Consumer {
     /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Also returns
     /// the offset of the oldest open job that is neither asleep nor blocked in this way.
     pub fn behind_sleepers(&self, key: &Key, topics: &Topics, waiting: u64) -> (u64, Option<u64>) {
-        let (queued, active): (Vec<_>, Vec<_>) =
-            self.some_awake().partition(|(_, of)| of.place == PendingPlace::Queued);
+        let (queued, active): (Vec<_>, Vec<_>) = self
+            .some_awake()
+            .partition(|(_, of)| of.place == PendingPlace::Queued);
         let awake_keys: BTreeSet<_> = active.iter().filter_map(|(_, of)| of.key.as_deref()).collect();
         let sleeps = |key: &str| !awake_keys.contains(key);
         let undelivered = waiting.saturating_sub(self.pending().tally().of(JobState::Waiting));

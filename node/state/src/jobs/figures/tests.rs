@@ -84,9 +84,11 @@ fn marks(are_members: bool, phases: &[&str]) -> String {
     for (minute, phase) in (0..).zip(phases) {
         for (second, version) in (0..60).zip(phase.split(' ').cycle()) {
             let member_ms = are_members.then_some(1_000 * second);
-            versions.note(VersionSighting { version, member_ms }, at(60 * minute + second), |of| {
-                are_members && phase.contains(of)
-            });
+            versions.note(
+                VersionSighting { version, member_ms },
+                at(60 * minute + second),
+                |of| are_members && phase.contains(of),
+            );
         }
     }
     let marks = versions.marks_since(0).into_iter().map(|mark| {

@@ -63,7 +63,8 @@ fn paged(state: &State, mut query: Query<'_>) -> Vec<u64> {
             .flat_map(|stored| stored.offsets.clone())
             .collect();
         assert!(page.len() as u64 <= query.limit);
-        let FoundEntries::Positions(found) = state.find("t", selection.next_offset(), selection.max_entries())
+        let FoundEntries::Positions(found) =
+            state.find("t", selection.next_offset(), selection.max_entries())
         else {
             unreachable!("no segment is saved")
         };

@@ -1,7 +1,7 @@
 //! Simulates clusters whose clocks are all ahead of true time and are then corrected. Cluster time must follow them back.
 
 use proptest::prelude::*;
-use wiber_time::{MS, SyncEvent, SECOND};
+use wiber_time::{MS, SECOND, SyncEvent};
 
 use crate::support::{LOOPBACK, Machine, Net, World};
 

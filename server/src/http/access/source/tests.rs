@@ -77,7 +77,11 @@ fn a_foreign_host_is_not_local_even_for_reads() {
         "[::1]evil",
         "",
     ] {
-        assert_ne!(local(&Method::GET, &[("host", host)]), Ok(RequestOrigin::Local), "{host}");
+        assert_ne!(
+            local(&Method::GET, &[("host", host)]),
+            Ok(RequestOrigin::Local),
+            "{host}"
+        );
     }
     assert!(local(&Method::GET, &[]).is_err(), "no host");
     assert!(
@@ -224,6 +228,9 @@ fn a_public_url_decides_hosts_and_origins_and_makes_everybody_remote() {
             assert!(post(host, origin).is_err(), "{host} {origin}");
         }
     }
-    assert_eq!(post("localhost:9000", "http://localhost:9000"), Ok(RequestOrigin::Remote));
+    assert_eq!(
+        post("localhost:9000", "http://localhost:9000"),
+        Ok(RequestOrigin::Remote)
+    );
     assert!(post("evil.example:8080", "http://evil.example:8080").is_err());
 }

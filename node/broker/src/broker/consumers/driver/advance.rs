@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use wiber_protocol::stream_op::{AckPolicy, DeliveryRequest};
 use wiber_state::Consumer;
 
-use super::{Driver, NatsConsumer, ROUND_MESSAGES, DeliveryRound};
+use super::{DeliveryRound, Driver, NatsConsumer, ROUND_MESSAGES};
 
 /// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
 const ACTIVE_US: i64 = 1_500_000;

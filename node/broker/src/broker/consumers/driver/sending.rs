@@ -9,7 +9,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::{DeliveryError, Driver, NatsConsumer, Records, DeliveryRound};
+use super::{DeliveryError, DeliveryRound, Driver, NatsConsumer, Records};
 use crate::{
     broker::consumers::{OfferedMessage, grants::Granted},
     observe::counters::count_many,

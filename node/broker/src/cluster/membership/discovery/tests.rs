@@ -64,7 +64,9 @@ fn no_cluster_is_created_while_a_node_is_missing() {
 
 #[test]
 fn the_smallest_name_creates_the_cluster_with_all_nodes_and_the_others_wait_for_it() {
-    let DiscoveryAction::Bootstrap { founding, awaited } = step("n1", 30, &[], &[blank("n2", 2), blank("n3", 3)]) else {
+    let DiscoveryAction::Bootstrap { founding, awaited } =
+        step("n1", 30, &[], &[blank("n2", 2), blank("n3", 3)])
+    else {
         panic!("n1 did not create the cluster");
     };
     assert_eq!(founding.voter_sets, [[RaftId(2), RaftId(3), RaftId(30)].into()]);
@@ -75,7 +77,8 @@ fn the_smallest_name_creates_the_cluster_with_all_nodes_and_the_others_wait_for_
 
 #[test]
 fn a_node_left_out_with_form_without_is_awaited_and_not_a_founding_member() {
-    let DiscoveryAction::Bootstrap { founding, awaited } = step("n1", 1, &["n3"], &[blank("n2", 2), silent("n3")])
+    let DiscoveryAction::Bootstrap { founding, awaited } =
+        step("n1", 1, &["n3"], &[blank("n2", 2), silent("n3")])
     else {
         panic!("n1 did not create the cluster");
     };
@@ -101,7 +104,10 @@ fn a_founding_member_adopts_the_cluster_and_any_other_node_joins_it() {
 #[test]
 fn contradicting_answers_stop_the_discovery() {
     let two = [formed("n2", 2, 7, &[2]), formed("n3", 3, 8, &[3])];
-    assert!(matches!(step("n1", 1, &[], &two), DiscoveryAction::Conflict { .. }));
+    assert!(matches!(
+        step("n1", 1, &[], &two),
+        DiscoveryAction::Conflict { .. }
+    ));
     let (at, reply) = blank("n2", 2);
     let wrong_name = reply.clone().map(|reply| ProbeReply {
         name: "n9".into(),

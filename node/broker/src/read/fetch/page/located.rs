@@ -47,7 +47,9 @@ impl Page {
         let log_index = match state.chunk_of_next(&self.topic, &self.unread) {
             Some(chunk) => chunk.entry,
             None => match state.find(&self.topic, self.unread.next_offset(), 1) {
-                FoundEntries::Positions(positions) => return locators.covering(positions.first()?.note.log_index),
+                FoundEntries::Positions(positions) => {
+                    return locators.covering(positions.first()?.note.log_index);
+                }
                 FoundEntries::InFile(range) => range.segment,
             },
         };

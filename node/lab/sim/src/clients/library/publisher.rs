@@ -10,7 +10,7 @@ use crate::{
     clients::{TOPICS, publisher::body},
     count::Count,
     say,
-    world::oracle::{Headers, Ids, Publish, AckedPosition},
+    world::oracle::{AckedPosition, Headers, Ids, Publish},
 };
 
 /// Each ordered publish has fewer messages than this.

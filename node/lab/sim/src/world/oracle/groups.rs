@@ -231,7 +231,11 @@ impl Oracle {
 
     /// Notes that a node has confirmed a group member's acknowledgement of the record at `offset`.
     pub fn group_acked(&self, topic: &str, group: &str, offset: u64) {
-        self.0.lock().book.acked.push((GroupOracle::name(topic, group), offset));
+        self.0
+            .lock()
+            .book
+            .acked
+            .push((GroupOracle::name(topic, group), offset));
     }
 
     /// Returns whether all consumer groups are done with all records of their topics.

@@ -34,7 +34,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Change, State};
 
-pub(crate) use self::reports::{AwaitedInput, Report, JobInLog};
+pub(crate) use self::reports::{AwaitedInput, JobInLog, Report};
 use self::{
     retries::Retry,
     rivals::{Lease, Rules},

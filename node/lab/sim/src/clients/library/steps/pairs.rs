@@ -156,7 +156,8 @@ impl FeaturePairRun {
             Feature::Signal => self.await_job(id, |job| job.waits > 0).await,
             Feature::HeldKeys => {
                 self.rejects.store(true, Relaxed);
-                self.await_job(id, |job| job.need == Some(AwaitedInput::Operator)).await;
+                self.await_job(id, |job| job.need == Some(AwaitedInput::Operator))
+                    .await;
                 self.rejects.store(false, Relaxed);
             }
             Feature::Timeout => {
@@ -209,7 +210,9 @@ impl FeaturePairRun {
             self.program.clients.cluster.look();
             let mut jobs = self.program.oracle().open_flows();
             jobs.retain(|(queue, ..)| *queue == self.queue);
-            let first = jobs.into_iter().min_by_key(|(.., need)| *need == AwaitedInput::Nothing);
+            let first = jobs
+                .into_iter()
+                .min_by_key(|(.., need)| *need == AwaitedInput::Nothing);
             let Some((_, id, need)) = first else { return };
             self.help(id, need).await;
         }

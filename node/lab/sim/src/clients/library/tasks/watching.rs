@@ -74,7 +74,11 @@ impl Program {
             .serial()
             .map(|serial| format!(" --serial {serial}"))
             .unwrap_or_default();
-        let ahead = if asked == RequestKind::EndAhead { " --ahead" } else { "" };
+        let ahead = if asked == RequestKind::EndAhead {
+            " --ahead"
+        } else {
+            ""
+        };
         wire.send(&format!("WAIT {TASKS} {} --tag {tag}{serial}{ahead}", job.id()))
             .await?;
         loop {

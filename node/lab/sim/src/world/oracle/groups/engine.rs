@@ -384,7 +384,11 @@ impl Inner {
                 }
             }
             GroupAction::Ack { offsets } => {
-                if let Some(model) = self.book.groups.get_mut(&GroupOracle::name(&record.topic, &op.group)) {
+                if let Some(model) = self
+                    .book
+                    .groups
+                    .get_mut(&GroupOracle::name(&record.topic, &op.group))
+                {
                     offsets
                         .iter()
                         .flat_map(Clone::clone)

@@ -6,7 +6,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::time::sleep;
 use wiber_client::{NewJob, Piece, QUEUE_GROUP, Step, Stepped, WorkError, WorkRefusal};
 
-use super::{CHILD, MAIN, FeaturePairRun};
+use super::{CHILD, FeaturePairRun, MAIN};
 use crate::{
     clients::library::steps::handler::{ACK_TIMEOUT_MS, Action, Exit, Run, SIGNAL},
     count::Count,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wiber_protocol::jobs::JobState::{self, Cancelled, Dead, Lost, Retrying, Running, Waiting};
 use wiber_state::Consumer;
 
-use super::{super::Records, GONE, Job, Jobs, OPEN, States, CheckedEntry, is_stored};
+use super::{super::Records, CheckedEntry, GONE, Job, Jobs, OPEN, States, is_stored};
 use crate::count::Count;
 
 impl Jobs {

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Consumer, Grant, Holder};
 
-use super::{super::Records, Hold, Job, Jobs, CheckedEntry};
+use super::{super::Records, CheckedEntry, Hold, Job, Jobs};
 use crate::{count::Count, world::World};
 
 impl Jobs {

@@ -10,7 +10,7 @@ use wiber_protocol::{
     work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
-use super::{super::Records, GONE, Jobs, CheckedEntry};
+use super::{super::Records, CheckedEntry, GONE, Jobs};
 use crate::{count::Count, world::World};
 
 impl Jobs {
@@ -109,7 +109,12 @@ impl Jobs {
         self.settings = new;
     }
 
-    fn answer(&mut self, step: CheckedEntry<'_>, Receipt { offset, delivery, .. }: Receipt, verdict: &Verdict) {
+    fn answer(
+        &mut self,
+        step: CheckedEntry<'_>,
+        Receipt { offset, delivery, .. }: Receipt,
+        verdict: &Verdict,
+    ) {
         let Some(job) = self
             .all
             .get_mut(&offset)
