@@ -50,6 +50,9 @@ pub(super) fn without_replaced_notices(
                 wait.as_mut().reset(until);
                 waiting = Some(append);
                 continue;
+            } else {
+                // Let the leader apply the entry and answer its clients first, so that they do not wait for the notices.
+                tokio::task::yield_now().await;
             }
             yield append;
         }
