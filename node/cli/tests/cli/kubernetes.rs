@@ -10,6 +10,7 @@ const FILE: &str = concat!(
     include_str!("../../../../config/kubernetes-restore.yaml")
 );
 const MANUAL: &str = include_str!("../../../../docs/kubernetes.md");
+const SIZING: &str = include_str!("../../../../docs/performance.md");
 
 fn object(kind: &str) -> Value {
     let mut all =
@@ -91,7 +92,7 @@ fn the_memory_request_covers_the_manuals_table_for_the_pods_limits() {
     let text = object("ConfigMap")["data"]["cluster.yaml"].clone();
     let file = ConfigFile::parse_bytes(text.as_str().unwrap().as_bytes(), "the ConfigMap").unwrap();
     let limits: ClusterLimits = file.limits.of_cluster();
-    let table = MANUAL
+    let table = SIZING
         .lines()
         .skip_while(|line| !line.starts_with("| what | limit |"));
     let number = |cell: &str| cell.trim().replace(',', "").parse::<u64>().ok();
