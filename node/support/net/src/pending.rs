@@ -35,7 +35,10 @@ impl Pending {
 
     pub fn add(&self, client: IpAddr) -> PendingSlot {
         let mut connections = self.connections.lock();
-        connections.retain(|(_, ended)| !ended.is_cancelled());
+        // Only a full list is searched, or a crowd that logs in would cost the square of its size.
+        if connections.len() >= self.limit {
+            connections.retain(|(_, ended)| !ended.is_cancelled());
+        }
         if connections.len() >= self.limit {
             let mut counts = BTreeMap::<IpAddr, usize>::new();
             for (address, _) in connections.iter() {
