@@ -1,4 +1,5 @@
 // Many readers of numbered messages. Each checks that it gets every number once and in order.
+import { randomInt } from 'node:crypto';
 import { WebSocket } from 'ws';
 import type { Dialogue, Server } from './contenders.ts';
 import { range, type Rig } from './rig.ts';
@@ -19,6 +20,8 @@ export class Audience {
   /** For each timed message, the milliseconds until its first reader had it. */
   readonly firstTimes: number[] = [];
   #firstAt_ms: number | undefined;
+  /** Each audience has its own addresses, because the ports of an earlier one stay taken for a minute. */
+  readonly #network = `127.${randomInt(1, 255)}.${randomInt(255)}`;
   #readers = 0;
   #isClosed = false;
   #goal: { deliveries: number; reached: (at_ms: number) => void } | undefined;
@@ -55,7 +58,7 @@ export class Audience {
 
   #open(dialogue: Dialogue, reader: number, received: number, subscribed: () => void): void {
     if (this.#isClosed) return;
-    const localAddress = `127.0.0.${2 + Math.floor(reader / SOCKETS_PER_ADDRESS)}`;
+    const localAddress = `${this.#network}.${2 + Math.floor(reader / SOCKETS_PER_ADDRESS)}`;
     const socket = new WebSocket(dialogue.url(received), { perMessageDeflate: false, localAddress });
     let failure = '';
     this.#sockets.add(socket);
