@@ -7,7 +7,7 @@ use super::{
         words::{check, check_topic, decoded, next_word, push_option, push_words, take_topic, take_word},
     },
     BAD_ERROR, LineError, Options,
-    job_words::{BAD_UNIQUE, push_text},
+    job_words::{BAD_UNIQUE, check_name, push_text},
     jobs::push_given,
     steps::{StepCommand, USAGE_STEP},
 };
