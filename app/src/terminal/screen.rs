@@ -129,6 +129,13 @@ fn scrolled(_: Screen) {}
 #[cfg(not(feature = "hydrate"))]
 fn copy(_: Screen) {}
 
+impl Screen {
+    fn button(self, class: &'static str, text: Signal<String>, action: fn(Self)) -> AnyView {
+        let is_hidden = memo(move || text.read().is_empty());
+        view! { <button type="button" class=class hidden=is_hidden on:click=move |_| action(self)>{text}</button> }.into_any()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 use leptos::{html, prelude::*};
 
 use super::{Settings, lines::Lines};
-use crate::{live::Live, reactive::memo, reconnect::Link};
+use crate::{live::Live, reconnect::Link};
 
 /// The state that the parts of one terminal share.
 #[derive(Clone, Copy)]
@@ -40,24 +40,19 @@ impl Screen {
         self.lines.update(change);
     }
 
-    fn toggle_pause(self) {
+    pub(super) fn toggle_pause(self) {
         self.paused.set(self.follows());
         if self.live.paused_untracked() {
             self.live.set_paused(false);
         }
     }
 
-    fn is_full(self) -> bool {
+    pub(super) fn is_full(self) -> bool {
         self.settings.full.get() == self.id.get_value()
     }
 
-    fn toggle_full(self) {
+    pub(super) fn toggle_full(self) {
         let id = self.id.get_value();
         self.settings.set("full", if self.is_full() { "" } else { &id });
-    }
-
-    fn button(self, class: &'static str, text: Signal<String>, action: fn(Self)) -> AnyView {
-        let is_hidden = memo(move || text.read().is_empty());
-        view! { <button type="button" class=class hidden=is_hidden on:click=move |_| action(self)>{text}</button> }.into_any()
     }
 }

@@ -356,7 +356,7 @@ proptest! {
     }
 }
 
-impl figure::Label {
+impl crate::timeline::figure::Label {
     /// Returns the rectangle that the label covers.
     fn rect(&self) -> Rect {
         Rect {

@@ -3,10 +3,7 @@
 use std::fmt::Write as _;
 
 use wiber_api::words::{encoded, grouped};
-use wiber_protocol::{
-    line::{LineError, check_headers, check_id, check_key},
-    record::MAX_BODY_BYTES,
-};
+use wiber_protocol::line::{LineError, check_headers, check_id, check_key};
 
 use crate::{
     topic::{
@@ -143,6 +140,8 @@ pub(super) fn with_line_feeds(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use wiber_protocol::record::MAX_BODY_BYTES;
+
     use super::*;
 
     fn requests(text: &str, per_line: bool) -> Result<Vec<String>, String> {

@@ -71,7 +71,7 @@ impl Replica {
     ) -> Result<SearchStep<SearchCandidate>, FetchError> {
         share_thread().await;
         let (mut needle, mut bytes) = (Needle::new(filter.find.as_deref().unwrap_or_default()), 0);
-        let mut step = (self.complete_state().await?).search_candidates(queue, filter, range, |text| {
+        let mut step = (self.complete_state().await?).preselect_jobs(queue, filter, range, |text| {
             needle.find(text.as_bytes()).is_some()
         });
         shorten(&mut step, |job| {

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A restart that is told as soon as a node has named the new position.
-pub(super) struct PendingRestart {
+pub(crate) struct PendingRestart {
     restart: Restart,
     /// The position in the earlier cluster. A restored cluster may have the records from there on, too.
     earlier: Option<Position>,

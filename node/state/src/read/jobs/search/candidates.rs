@@ -37,7 +37,7 @@ impl SearchCandidate {
 impl State {
     /// Like [`Self::search_jobs`], but returns every visited job, whether or not it matches. `has_text` returns whether
     /// a string contains the search text.
-    pub fn search_candidates(
+    pub fn preselect_jobs(
         &self,
         queue: &str,
         filter: &JobFilter,
