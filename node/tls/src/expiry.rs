@@ -1,18 +1,19 @@
 //! When the certificates of a file expire.
 //!
 //! rustls reveals the validity only of a certificate that it refuses as a server's, and ignores that of a CA. Clients with
-//! other TLS libraries do not ignore it. So this module reads the few fields itself (RFC 5280, section 4.1).
+//! other TLS libraries do not ignore it. So this module reads the date from each certificate (RFC 5280, section 4.1).
 
 use std::path::Path;
 
+use der::{
+    Decode as _, Tagged as _,
+    asn1::{AnyRef, GeneralizedTime, UtcTime},
+};
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 const DAY_S: u64 = 86_400;
 /// A certificate that expires within this time should be renewed.
 pub(crate) const RENEW_WITHIN_S: u64 = 30 * DAY_S;
-
-const VERSION_TAG: u8 = 0xa0;
-const UTC_TIME_TAG: u8 = 0x17;
 
 /// The end of the validity of one certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,69 +74,31 @@ impl Expiry {
     }
 }
 
-/// Takes the next DER element from `input`, and returns its tag and its content.
-fn element<'a>(input: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
-    let (&[tag, first], rest) = input.split_first_chunk()?;
-    let (length, rest) = if first < 0x80 {
-        (first.into(), rest)
-    } else {
-        let (digits, rest) = rest.split_at_checked((first - 0x80).into())?;
-        let next = |length: usize, digit: &u8| length.checked_mul(256)?.checked_add((*digit).into());
-        (digits.iter().try_fold(0, next)?, rest)
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    *input = rest;
-    Some((tag, content))
-}
-
 /// Returns the end of a certificate's validity in Unix seconds. `None` if it is malformed, which a handshake reports.
-fn not_after_s(mut certificate: &[u8]) -> Option<u64> {
-    let (_, mut signed) = element(&mut certificate)?;
-    let (_, mut fields) = element(&mut signed)?;
+fn not_after_s(certificate: &[u8]) -> Option<u64> {
+    let parts = Vec::<AnyRef<'_>>::from_der(certificate).ok()?;
+    let fields: Vec<AnyRef<'_>> = parts.first()?.decode_as().ok()?;
     // Before the validity: the optional version, the serial number, the algorithm and the issuer.
-    let before = if fields.first() == Some(&VERSION_TAG) {
-        4
-    } else {
-        3
+    let has_version = fields.first()?.tag().is_context_specific();
+    let validity: Vec<AnyRef<'_>> = fields.get(usize::from(has_version) + 3)?.decode_as().ok()?;
+    let not_after = validity.get(1)?;
+    let since_1970 = match not_after.decode_as::<UtcTime>() {
+        Ok(time) => time.to_unix_duration(),
+        Err(_) => not_after.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
     };
-    for _ in 0..before {
-        element(&mut fields)?;
-    }
-    let (_, mut validity) = element(&mut fields)?;
-    element(&mut validity)?;
-    let (tag, time) = element(&mut validity)?;
-    let text = str::from_utf8(time).ok()?;
-    let (year, rest) = text.split_at_checked(if tag == UTC_TIME_TAG { 2 } else { 4 })?;
-    let year = match year.parse().ok()? {
-        short @ 0..50 => 2_000 + short,
-        short @ 50..100 => 1_900 + short,
-        year => year,
-    };
-    let field = |at: usize| rest.get(2 * at..2 * at + 2)?.parse::<u64>().ok();
-    let seconds = days_since_1970(year, field(0)?, field(1)?) * DAY_S;
-    Some(seconds + field(2)? * 3_600 + field(3)? * 60 + field(4)?)
-}
-
-/// Returns 0 for an earlier date.
-fn days_since_1970(year: u64, month: u64, day: u64) -> u64 {
-    // In a year that begins with March, the leap day is the last one.
-    let (year, month) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    days.saturating_sub(719_469)
+    Some(since_1970.as_secs())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const VERSION_TAG: u8 = 0xa0;
+    const UTC_TIME_TAG: u8 = 0x17;
+
     #[test]
     fn both_forms_of_a_time_are_read_with_and_without_a_version() {
-        let der =
-            |tag: u8, content: &[u8]| [&[tag, 0x81, u8::try_from(content.len()).unwrap()], content].concat();
+        let der = |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
         for (version, tag, time, expected) in [
             (
                 der(VERSION_TAG, &[2, 1, 2]),

@@ -4,7 +4,6 @@
 mod http;
 mod keys;
 mod listing;
-mod md5;
 mod profile;
 mod proxy;
 mod refusal;
@@ -146,7 +145,8 @@ impl Bucket {
 
     pub(super) fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
         let key = format!("{}{key}", self.prefix);
-        let checksum = data_encoding::BASE64.encode(&md5::digest(bytes));
+        // Object Lock demands a checksum, and every S3 server knows MD5.
+        let checksum = data_encoding::BASE64.encode(&md5::compute(bytes).0);
         let answer = self.request(&Method::PUT, Some((bytes, &checksum)), &|keys| {
             let mut action = self.urls.put_object(Some(keys), &key);
             action.headers_mut().insert(CHECKSUM, &*checksum);
