@@ -1,10 +1,6 @@
 //! The node's log output. It goes to stdout and to `<data-root>/<id>/logs/console.log`, which the dashboard shows. A
 //! line looks like this: `12:03:04.567  INFO raft leads term 7`.
 //!
-//! A slow disk or a stopped terminal must never block the node. So each output has a bounded queue and a thread that
-//! writes the queued lines. If the queue is full, new lines are dropped, and the output reports their number. Audit lines
-//! have further room in the queue, and their own count.
-//!
 //! Each log statement in a library can log only one event every 5 seconds. Otherwise the Raft engine would fill the log
 //! after a peer has failed.
 
@@ -74,8 +70,8 @@ pub fn install(
         },
     };
     let outputs = vec![
-        Output::start("log-file", RotatingFile::open(path)?, style(colours_allowed()))?,
-        Output::start("log-stdout", io::stdout(), style(shows_colours(&io::stdout())))?,
+        output::start("log-file", RotatingFile::open(path)?, style(colours_allowed()))?,
+        output::start("log-stdout", io::stdout(), style(shows_colours(&io::stdout())))?,
     ];
     let queues = outputs.iter().map(Output::queue).collect();
     tracing_subscriber::registry()

@@ -1,6 +1,6 @@
 //! The gateway's own log, on standard error.
 
-mod queue;
+mod output;
 
 use std::{
     fmt,
@@ -16,15 +16,14 @@ use tracing_subscriber::{
 };
 use wiber_telemetry::{
     audit,
-    log::{Line, LogFormat, shows_colours},
+    log::{Line, LogFormat, queue::Output, shows_colours},
 };
 
-use self::queue::Flush;
-pub(crate) use self::queue::print;
+pub(crate) use self::output::print;
 
 /// Starts the log of this process. `RUST_LOG` says what is logged.
-pub(crate) fn install(format: LogFormat) -> io::Result<Flush> {
-    let (writer, flush) = queue::start()?;
+pub(crate) fn install(format: LogFormat) -> io::Result<Output<Vec<u8>>> {
+    let (writer, output) = output::start()?;
     let with_audit = |filter: &str| EnvFilter::try_new(format!("{},{filter}", audit::FILTER));
     let named = std::env::var("RUST_LOG")
         .ok()
@@ -38,7 +37,7 @@ pub(crate) fn install(format: LogFormat) -> io::Result<Flush> {
         LogFormat::Text => builder.with_ansi(shows_colours(&stderr())).init(),
         LogFormat::Json => builder.event_format(JsonLines).init(),
     }
-    Ok(flush)
+    Ok(output)
 }
 
 /// Formats events as the same JSON objects that nodes write.

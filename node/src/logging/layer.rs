@@ -75,7 +75,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             ..Line::of_event(event, self.clock.wall_us())
         });
         for queue in &self.queues {
-            queue.push(Arc::clone(&line));
+            queue.push(Arc::clone(&line), line.is_audit());
         }
     }
 }

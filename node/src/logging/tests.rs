@@ -5,11 +5,9 @@ use std::{io::Write, sync::mpsc, time::Duration};
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;
 use wiber_broker::clock::ManualClock;
+use wiber_telemetry::log::queue::MAX_QUEUED_LINES;
 
-use super::{
-    output::{MAX_QUEUED_LINES, Queue},
-    *,
-};
+use super::{output::Queue, *};
 
 /// An output that stores all written lines in memory.
 #[derive(Clone, Default)]
@@ -69,7 +67,7 @@ fn printing(queue: Arc<Queue>, clock: Arc<ManualClock>, filter: &str, events: im
 fn printed(filter: &str, events: impl FnOnce(&ManualClock)) -> Vec<String> {
     let written = Written::default();
     let clock = Arc::new(ManualClock::new(0));
-    let output = Output::start("test", written.clone(), Style::Text { coloured: false }).unwrap();
+    let output = output::start("test", written.clone(), Style::Text { coloured: false }).unwrap();
     printing(output.queue(), Arc::clone(&clock), filter, || events(&clock));
     drop(output);
     written.lines()
@@ -134,7 +132,7 @@ fn repeated_events_of_the_raft_engine_are_logged_every_few_seconds() {
 fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
     let (open, gate) = mpsc::sync_channel(1);
     let written = Written::default();
-    let output = Output::start(
+    let output = output::start(
         "test",
         Gated {
             gate,
@@ -150,7 +148,7 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
         tracing::info!(target: "node", "first");
         // Waits until the output's thread has taken the first line. From then on that thread is blocked in its first
         // write.
-        while queue.len() > 0 {
+        while !queue.is_empty() {
             std::thread::yield_now();
         }
         for n in 0..total {
@@ -176,7 +174,7 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
 fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
     let (open, gate) = mpsc::sync_channel(1);
     let written = Written::default();
-    let output = Output::start(
+    let output = output::start(
         "test",
         Gated {
             gate,
@@ -189,11 +187,10 @@ fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
     let queue = output.queue();
     printing(Arc::clone(&queue), Arc::default(), "info", || {
         tracing::info!(target: "node", "lost");
-        while queue.len() > 0 {
+        while !queue.is_empty() {
             std::thread::yield_now();
         }
         open.send(()).unwrap();
-        queue.wait_for_dropped();
         tracing::info!(target: "node", "kept");
     });
     drop(open);
@@ -206,7 +203,7 @@ fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
 #[test]
 fn the_end_of_the_process_does_not_wait_for_a_blocked_output() {
     let (open, gate) = mpsc::sync_channel(1);
-    let output = Output::start(
+    let output = output::start(
         "test",
         Gated {
             gate,

@@ -1,7 +1,8 @@
-//! Log lines: their contents, and their forms as text and as JSON.
+//! Log lines: their contents, their forms as text and as JSON, and the queue in front of an output.
 
 mod event;
 mod json;
+pub mod queue;
 mod text;
 
 use std::{borrow::Cow, env, io::IsTerminal};
