@@ -7,7 +7,7 @@ bench() {
   case ${1:-} in
     page) bench_page "${@:2}" ;;
     live) bench_live "${@:2}" ;;
-    growth) build_release; python3 -B end2end/bench/growth "${@:2}" ;;
+    growth) build_release; PYTHONPATH=node/sdk/tests python3 -B end2end/bench/growth "${@:2}" ;;
     tasks) build_release; PYTHONPATH=node/sdk/python python3 -B node/sdk/tests/bench_tasks.py "${@:2}" ;;
     node-tasks) need_npm; build_release; build_typescript; PATH=$binaries:$PATH node node/sdk/build/bench-tasks.mjs "${@:2}" ;;
     "" | -* | soak | soak-queue) bench_suite "$@" ;;

@@ -89,6 +89,6 @@ check_site() {
 check_python() {
   local folder
   for folder in "$@"; do
-    "$nats_tools/ruff" check --no-cache "$folder" && "$nats_tools/mypy" --strict --cache-dir target/mypy "$folder" || return
+    "$nats_tools/ruff" check --no-cache "$folder" && MYPYPATH=node/sdk/tests "$nats_tools/mypy" --strict --cache-dir target/mypy "$folder" || return
   done
 }

@@ -2,7 +2,7 @@
 # The parts of `./dev test`. All use the build of `./dev run`. The part `a-b` is the function `test_a_b`.
 
 # What `--all` adds to the part `main`.
-further_parts="lints simulation slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
+further_parts="lints simulation lessons slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
 # These parts repeat tests of the others, for somebody who works on one component.
 component_parts="node gateway page libraries"
 # The Rust tests with one of these texts in their names belong to `slow-rust`.
@@ -59,6 +59,10 @@ test_simulation() {
   step seeds "Simulating 36 clusters" "$programs/wiber-sim" --seeds 36
 }
 
+test_lessons() {
+  step lessons "Recording the lessons again, and checking their endings" lessons --check
+}
+
 test_slow_browser() {
   need_chromium
   step slow-browser "The other browser tests" browser_tests --grep-invert "$main_browser"
@@ -94,6 +98,8 @@ test_site() {
   need_site_tools
   step site-tests "Lints, types and tests of the site's generator" check_site
   make_site
+  need_chromium
+  step site-player "Playing the site's recordings from a plain file server" playwright_project site
 }
 
 test_live() {
@@ -202,14 +208,14 @@ browser_tests() {
   WIBER_PYTHON_TOOLS=${nats_tools:-} playwright_project browser "$@"
 }
 
-compare_with_nats() { python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
+compare_with_nats() { PYTHONPATH=node/sdk/tests python3 -B end2end/nats/sequences --nats-server "$nats_tools/nats-server" --wiber-node "$binaries/wiber-node" "$@"; }
 
 # Without micromamba there is no S3 server, and all backups go to folders.
 backups_and_moves() {
   local home=$tools/minio-$minio_version minio=""
   if has micromamba; then need_conda minio "$home" "minio-server=$minio_version"; fi
   [ ! -x "$home/bin/minio" ] || minio=$home/bin/minio
-  "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
+  PYTHONPATH=node/sdk/tests "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
 }
 
 # test_installed WAY PROGRAM [ARGS]: installs Wiber in this way, which needs the program, and uses it.
@@ -229,6 +235,13 @@ e2e() {
   need_test_programs
   step browser "Browser tests" browser_tests "$@"
   finish
+}
+
+# Without the validator of the Raft engine, which would end a broken run before its client sees the harm.
+lessons() {
+  need_rust
+  WIBER_BUILD_PAGE=1 cargo build $locked --bin wiber-lessons --example hello &&
+    "$programs/wiber-lessons" style/public/recordings "$@"
 }
 
 sim() {

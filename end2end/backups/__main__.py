@@ -48,7 +48,8 @@ def passes(test: Test, size: float = 0) -> bool:
         try:
             test(Lab(options.programs, options.nats_server, options.minio, Path(folder), ends, {}, ports), size)
         except Exception:  # noqa: BLE001
-            logs = [f"--- {log.name}\n{log.read_text()[-1500:]}" for log in Path(folder).glob("*.log")]
+            files = [*Path(folder).glob("*.log"), *Path(folder).glob("cluster-*/*.log")]
+            logs = [f"--- {log.name}\n{log.read_text()[-1500:]}" for log in files]
             print(*logs, traceback.format_exc()[-4000:], f"FAILED {test.__name__}", sep="\n", flush=True)
             return False
     print(f"ok {test.__name__} ({time.monotonic() - began:.0f} s)", flush=True)

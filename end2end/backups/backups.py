@@ -53,7 +53,7 @@ def restored(lab: Lab, place: object, *moment: object) -> tuple[list[Json], list
     cluster.ok("restore", place, "--data-root", cluster.root, *moment)
     cluster.start()
     content = cluster.records("journal"), cluster.records("table")
-    cluster.nodes[0].kill()
+    cluster.nodes.end()
     shutil.rmtree(cluster.root)
     return content
 
@@ -74,14 +74,23 @@ def every_moment_is_restored(lab: Lab, seconds: float) -> None:
     until("a first batch", lambda: writer.times)
     follower = follow(cluster, place)
     first, until_s = len(writer.times) + 1, time.monotonic() + seconds
-    victims: list[Callable[[], Process]] = [cluster.leader, lambda: follower, lambda: store or follower]
+
+    def restart_leader() -> None:
+        cluster.nodes.kill(at := cluster.leader())
+        time.sleep(random.uniform(0, 1.5))
+        cluster.start_node(at)
+
+    def restart(process: Process) -> None:
+        process.kill()
+        time.sleep(random.uniform(0, 1.5))
+        process.start()
+
+    faults: list[Callable[[], None]] = [restart_leader, lambda: restart(follower), lambda: restart(store or follower)]
     while time.monotonic() < until_s:
-        for victim in random.sample(victims, len(victims)):
-            cleaning, process = cluster.spawn("clean"), victim()
+        for fault in random.sample(faults, len(faults)):
+            cleaning = cluster.spawn("clean")
             time.sleep(random.uniform(0.5, 2))
-            process.kill()
-            time.sleep(random.uniform(0, 1.5))
-            process.start()
+            fault()
             cleaning.kill()
     until("enough batches", lambda: len(writer.times) > max(first, 500))
     writer.stops.set()

@@ -154,7 +154,7 @@ def the_old_writer_stays_after_a_restore(lab: Lab, _: float) -> None:
     cluster, place = with_journal(lab), lab.folder / "backup"
     cluster.ok("pub", "journal", "old")
     follower = follow(cluster, place)
-    cluster.nodes.pop().kill()
+    cluster.nodes.kill()
     cluster.ok("restore", place, "--data-root", cluster.root, "--replace")
     cluster.start().ok("pub", "journal", "new")
     until("the advice", lambda: "another place" in follower.log.read_text())
@@ -176,11 +176,10 @@ def removed_nodes_do_not_hide_a_new_cluster_from_the_writer(lab: Lab, _: float) 
     follower = follow(cluster, place)
     assert "no majority" not in cluster.ok("members", "remove", "n0")
     until("the removal", lambda: cluster.status(0).get("out_of_service") is not None)
-    cluster.nodes.pop().kill()
-    port = cluster.ports[1]
-    cluster.config.write_text(f"nodes: [{{id: n1, host: {HOST}, port: {port}, nats: {port + 1}}}]")
-    own = ["--id", "n1", "--config", cluster.config, "--data-root", cluster.root]
-    lab.start("forced", lab.programs / "wiber-node", *own, "--force-new-cluster")
+    cluster.nodes.kill(1)
+    port, nats = cluster.ports[1], cluster.nodes.nats_ports[1]
+    cluster.config.write_text(f"nodes: [{{id: n1, host: {HOST}, port: {port}, nats: {nats}}}]")
+    cluster.start_node(1, "--force-new-cluster")
     until("the advice", lambda: "another place" in follower.log.read_text())
 
 

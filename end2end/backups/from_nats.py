@@ -165,7 +165,7 @@ async def refuse(lab: Lab) -> None:
     code, said = cluster.run("import", *words)
     assert code == 1 and "message 2 has 2097152 bytes" in said, said
     cluster.config.write_text(cluster.config.read_text() + "limits: { max_message: 2MiB }\n")
-    cluster.nodes[0].kill()
+    cluster.nodes.kill(0)
     cluster.start().ok("import", *words)
     assert [record["offset"] for record in cluster.records("LARGE")] == [1, 2, 3]
 

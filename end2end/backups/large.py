@@ -18,7 +18,7 @@ def body_of(record: Json) -> bytes:
 
 async def flood(cluster: Cluster) -> None:
     """Publishes through all nodes at once, while a subscriber of each node listens."""
-    clients = [await nats.connect(f"nats://{HOST}:{port + 1}") for port in cluster.ports]
+    clients = [await nats.connect(f"nats://{HOST}:{port}") for port in cluster.nodes.nats_ports]
     body = os.urandom(SIZE)
     await clients[0].jetstream(timeout=60).add_stream(name="S", subjects=["s"], max_msgs=2)
     listeners = [await client.subscribe("live") for client in clients]

@@ -96,7 +96,7 @@ def a_large_queue_comes_back_beside_traffic(lab: Lab, jobs: float) -> None:
     source, target, file = Cluster(lab, 1).start(), Cluster(lab, 1).start(), lab.folder / "backup"
     fill_with_retries(source, int(jobs))
     source.ok("backup", file)
-    source.nodes[0].kill()
+    source.nodes.kill(0)
     began, longest = time.monotonic(), longest_wait_ms(target, file, "--topic", "mails")
     print(f"{jobs} retrying jobs came back in {time.monotonic() - began:.1f} s; publishes took up to {longest:.0f} ms")
     assert f'"retrying":{jobs}' in target.ok("queues", "--json")

@@ -5,6 +5,7 @@ import os
 import random
 import socket
 import subprocess
+import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Sequence
@@ -13,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from nodes import Nodes
+
 HOST = "127.0.0.1"
-# The four ports of a node, and its NATS port.
-PORT_OFFSETS = (0, 100, 200, 1000, 1)
 PATIENCE_S = 60
 
 Json = dict[str, Any]
@@ -66,12 +67,10 @@ class Lab:
         """Returns a port below the range that the kernel uses for outgoing connections."""
         while True:
             port = random.SystemRandom().randrange(20_000, 31_000)
-            needed = {port + offset for offset in PORT_OFFSETS}
             with suppress(OSError):
-                for one in needed:
-                    socket.create_server((HOST, one)).close()
-                if not needed & self.ports:
-                    self.ports |= needed
+                socket.create_server((HOST, port)).close()
+                if port not in self.ports:
+                    self.ports.add(port)
                     return port
 
     def start(self, name: str, *words: object) -> Process:
@@ -119,19 +118,20 @@ class Lab:
 
 
 class Cluster:
-    def __init__(self, lab: Lab, size: int, settings: str = "") -> None:
-        self.lab, self.ports = lab, [lab.port() for _ in range(size)]
-        self.root = lab.folder / f"cluster{self.ports[0]}"
-        self.root.mkdir()
-        self.config = self.root / "cluster.yaml"
-        nodes = [{"id": f"n{at}", "host": HOST, "port": port, "nats": port + 1} for at, port in enumerate(self.ports)]
-        self.config.write_text(f"nodes: {json.dumps(nodes)}\n{settings}")
-        self.url = f"nats://{HOST}:{self.ports[0] + 1}"
-        self.nodes: list[Process] = []
+    """Nodes that end with the test, and the `wiber` command for them."""
 
-    def start_node(self, at: int) -> None:
-        own = ["--id", f"n{at}", "--config", self.config, "--data-root", self.root]
-        self.nodes.append(self.lab.start(f"node{self.ports[at]}", self.lab.programs / "wiber-node", *own))
+    def __init__(self, lab: Lab, size: int, settings: str = "") -> None:
+        self.lab, self.root = lab, Path(tempfile.mkdtemp(prefix="cluster-", dir=lab.folder))
+        self.nodes = Nodes(self.root, size, has_nats=True)
+        lab.ends.callback(self.nodes.end)
+        self.config, self.ports = self.nodes.config, self.nodes.ports
+        self.config.write_text(self.config.read_text() + settings)
+        self.url = f"nats://{HOST}:{self.nodes.nats_ports[0]}"
+
+    def start_node(self, at: int, *options: str, root: Path | None = None) -> subprocess.Popen[bytes]:
+        program = self.lab.programs.absolute() / "wiber-node"
+        self.nodes.start(at, program=program, options=["--data-root", root or self.root, *options])
+        return self.nodes.processes[at]
 
     def start(self) -> "Cluster":
         for at in range(len(self.ports)):
@@ -164,11 +164,11 @@ class Cluster:
     def status(self, at: int) -> Json:
         return dict(json.loads(self.get(at, "/status") or "{}"))
 
-    def leader(self) -> Process:
+    def leader(self) -> int:
         deadline = time.monotonic() + PATIENCE_S
         while time.monotonic() < deadline:
-            for at, node in enumerate(self.nodes):
+            for at in self.nodes.processes:
                 if self.status(at).get("role", "").lower() == "leader":
-                    return node
+                    return at
             time.sleep(0.05)
         raise AssertionError("there is no leader")

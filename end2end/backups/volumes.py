@@ -1,22 +1,20 @@
 """A restore where each node has a data root of its own."""
 
 import shutil
+from subprocess import Popen
 
-from servers import Cluster, Lab, Process, until
+from servers import Cluster, Lab, until
 
 
 def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     cluster, file = Cluster(lab, 3), lab.folder / "file"
     volumes = [lab.folder / f"volume{at}" for at in range(3)]
 
-    def start(at: int, *options: str) -> Process:
-        own = ["--id", f"n{at}", "--config", cluster.config, "--data-root", volumes[at], *options]
-        cluster.nodes.append(lab.start(f"n{at}", lab.programs / "wiber-node", *own))
-        return cluster.nodes[-1]
+    def start(at: int, *options: str) -> Popen[bytes]:
+        return cluster.start_node(at, *options, root=volumes[at])
 
     def wipe(*which: int) -> None:
-        while cluster.nodes:
-            cluster.nodes.pop().kill()
+        cluster.nodes.kill()
         for at in which:
             shutil.rmtree(volumes[at])
 
@@ -39,8 +37,8 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
         code, said = cluster.run("restore", file, "--replace", "--data-root", volumes[at] / f"n{at}")
         assert code and "the data folder of" in said and not volumes[2].exists(), said
     cluster.ok("restore", file, "--id", "n2", "--data-root", volumes[2] / "n2")
-    log = start(2).log
-    assert cluster.nodes[-1].running.wait(60) == 2 and "too deep" in log.read_text()
+    log = cluster.nodes.log(2)
+    assert start(2).wait(60) == 2 and "too deep" in log.read_text()
 
     # Only the operator can choose between the backup and the old data of n0.
     wipe(2)
@@ -55,7 +53,7 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
 
     wipe(0, 1, 2)
     cluster.ok("restore", file, "--data-root", volumes[2])
-    assert start(2, "--rebuild", "--prepare").running.wait(60) == 0
+    assert start(2, "--rebuild", "--prepare").wait(60) == 0
     start(2, "--rebuild")
     assert conversations(1, 0) == before
 
@@ -71,4 +69,4 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     # The image has a cluster.yaml of its own, with other names.
     (other := lab.folder / "other.yaml").write_text(cluster.config.read_text().replace('"n0"', '"other"'))
     lab.ok("restore", file, "--config", other, "--data-root", volumes[2])
-    assert start(2).running.wait(60) == 2 and "--id n2" in log.read_text()
+    assert start(2).wait(60) == 2 and "--id n2" in log.read_text()

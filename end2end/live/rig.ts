@@ -73,11 +73,8 @@ export class Rig {
   }
 
   async startWiber({ gateways = 2, hasAppPort = false, hasFaults = false } = {}): Promise<void> {
-    const { config, dataRoot, ids } = this.cluster;
-    for (const id of ids) {
-      const faults = hasFaults ? ['--allow-faults'] : [];
-      this.spawn(id, join(BINARIES, 'wiber-node'), ['--id', id, '--config', config, '--data-root', dataRoot, ...faults]);
-    }
+    const { config, ids } = this.cluster;
+    for (const id of ids) this.spawn(id, ...this.cluster.nodeCommand(id, hasFaults ? ['--allow-faults'] : []));
     await this.leader();
     writeFileSync(this.path('app.secret'), `${this.#secret}\n`, { mode: 0o600 });
     for (const gateway of this.gateways.slice(0, gateways)) {

@@ -4,10 +4,11 @@ import itertools
 import json
 import os
 import socket
-import subprocess
 import time
 from collections.abc import Iterable
 from pathlib import Path
+
+from nodes import Nodes
 
 
 class Connection:
@@ -46,16 +47,15 @@ class Connection:
 
 class Node:
     def __init__(self, binary: str, folder: Path, port: int) -> None:
-        self.folder, self.port = folder, port
-        config = folder / "cluster.yaml"
-        config.write_text(f"nodes:\n  - {{ id: n1, host: 127.0.0.1, port: {port}, nats: {port + 1} }}\n")
-        self.command = [binary, "--id", "n1", "--config", str(config), "--data-root", str(folder)]
+        self.nodes = Nodes(folder.absolute(), 1, port, has_nats=True)
+        self.binary, self.folder, self.port = Path(binary).absolute(), folder, port
         self.start()
 
     def start(self) -> float:
         """Returns the seconds until the node has acknowledged a publish."""
         began = time.monotonic()
-        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.nodes.start(program=self.binary, options=["--data-root", self.nodes.folder])
+        self.process = self.nodes.processes[0]
         while True:
             try:
                 self.line = Connection(self.port)
@@ -68,8 +68,7 @@ class Node:
                 time.sleep(0.01)
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.nodes.kill()
 
     def restart(self) -> float:
         """Kills the node, and starts it without any of its files in the page cache."""
@@ -82,7 +81,7 @@ class Node:
 
     def stream(self) -> Connection:
         """Creates the stream S over `s.>`, and returns a connection to the NATS port."""
-        nats = Connection(self.port + 1)
+        nats = Connection(self.nodes.nats_ports[0])
         nats.socket.sendall(b'CONNECT {"verbose":false,"headers":true}\r\nSUB answer 1\r\n')
         nats.request("$JS.API.STREAM.CREATE.S", {"name": "S", "subjects": ["s.>"]})
         return nats

@@ -1,4 +1,7 @@
-"""Real nodes that a test can kill, pause, cut off and restore. It talks to them without the libraries."""
+"""Real nodes that a test can kill, pause, cut off and restore. It talks to them without the libraries.
+
+The tests and benchmarks in end2end start their nodes with this module, too. `./dev` puts it on their path.
+"""
 
 import json
 import os
@@ -8,7 +11,7 @@ import socket
 import subprocess
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -17,6 +20,7 @@ SDK = Path(__file__).parent.parent
 ROOT = SDK.parent.parent
 BINARIES = Path(os.environ.get("WIBER_BINARIES", ROOT / "target/debug"))
 PATIENCE = 60
+_NATS_OFFSET = 1_200
 
 
 def wait_for(what: str, look: Callable[[], T | None]) -> T:
@@ -32,7 +36,7 @@ def wait_for(what: str, look: Callable[[], T | None]) -> T:
 
 
 class Nodes:
-    def __init__(self, folder: Path, count: int = 3, first_port: int = 0) -> None:
+    def __init__(self, folder: Path, count: int = 3, first_port: int = 0, *, has_nats: bool = False) -> None:
         self.folder, self.config = folder, folder / "cluster.yaml"
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         # Like `wiber up`, a cluster claims its ports by the first UDP port.
@@ -41,22 +45,33 @@ class Nodes:
             first_port = random.choice([6_000, 6_300, 6_600]) + random.randrange(0, 96, 3)
             try:
                 self._claim.bind(("127.0.0.1", first_port))
-                for port in (first_port + at + gap for at in range(3) for gap in (0, 100, 200, 1_000)):
+                for port in (first_port + at + gap for at in range(3) for gap in (0, 100, 200, 1_000, _NATS_OFFSET)):
                     socket.create_server(("127.0.0.1", port)).close()
             except OSError:
                 self._claim.close()
                 self._claim, first_port = socket.socket(type=socket.SOCK_DGRAM), 0
         self.ports = [first_port + at for at in range(count)]
+        self.nats_ports = [port + _NATS_OFFSET for port in self.ports if has_nats]
         self.addresses = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         folder.mkdir(exist_ok=True)
         nodes = [{"id": f"n{at}", "host": "127.0.0.1", "port": port} for at, port in enumerate(self.ports)]
+        for at, port in enumerate(self.nats_ports):
+            nodes[at]["nats"] = port
         self.config.write_text(f"nodes: {json.dumps(nodes)}\n")
 
-    def start(self, *which: int, program: Path | str = BINARIES / "wiber-node") -> None:
+    def start(
+        self,
+        *which: int,
+        program: Path | str = BINARIES / "wiber-node",
+        options: Sequence[object] = ("--allow-faults",),
+    ) -> None:
         for at in which or range(len(self.ports)):
-            command = [program, f"--id=n{at}", "--config", self.config, "--allow-faults"]
-            with (self.folder / f"n{at}.log").open("ab") as log:
+            command = [program, f"--id=n{at}", "--config", self.config, *options]
+            with self.log(at).open("ab") as log:
                 self.processes[at] = subprocess.Popen(list(map(str, command)), cwd=self.folder, stdout=log, stderr=log)
+
+    def log(self, at: int) -> Path:
+        return self.folder / f"n{at}.log"
 
     def kill(self, *which: int) -> None:
         for at in which or list(self.processes):

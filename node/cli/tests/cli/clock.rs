@@ -34,14 +34,14 @@ enum Node {
 }
 
 /// Scripted nodes with a configuration file. Their ports are reserved until the value is dropped.
-struct Cluster {
+struct ScriptedNodes {
     config: PathBuf,
     _folder: TempDir,
     _down: Vec<TcpSocket>,
     _silent: Vec<TcpListener>,
 }
 
-impl Cluster {
+impl ScriptedNodes {
     fn start(nodes: Vec<(&str, Node)>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let config = folder.path().join("cluster.yaml");
@@ -149,9 +149,9 @@ fn answering_node(id: &str, state: ClockState) -> Node {
     Node::Says(serde_json::to_string(&status).expect("JSON"))
 }
 
-fn well() -> Cluster {
+fn well() -> ScriptedNodes {
     let node = |id| (id, answering_node(id, ClockState::Synchronised));
-    Cluster::start(vec![node("n1"), node("n2")])
+    ScriptedNodes::start(vec![node("n1"), node("n2")])
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn synchronised_nodes_are_a_table_and_code_0() {
 
 #[test]
 fn a_node_that_is_not_synchronised_or_not_there_is_shown_and_code_1() {
-    let cluster = Cluster::start(vec![
+    let cluster = ScriptedNodes::start(vec![
         ("n1", answering_node("n1", ClockState::Synchronised)),
         ("n2", answering_node("n2", ClockState::Unsynchronised)),
         ("n3", Node::Down),
@@ -201,7 +201,7 @@ fn a_node_that_is_not_synchronised_or_not_there_is_shown_and_code_1() {
 #[test]
 fn the_timeouts_of_silent_nodes_run_at_the_same_time() {
     let silent = |id| (id, Node::Silent);
-    let cluster = Cluster::start(vec![
+    let cluster = ScriptedNodes::start(vec![
         silent("n1"),
         silent("n2"),
         silent("n3"),
@@ -224,7 +224,7 @@ fn the_timeouts_of_silent_nodes_run_at_the_same_time() {
 
 #[test]
 fn json_has_a_clock_or_an_error_for_each_node() {
-    let cluster = Cluster::start(vec![
+    let cluster = ScriptedNodes::start(vec![
         ("n1", answering_node("n1", ClockState::Synchronised)),
         ("n2", Node::Down),
     ]);
@@ -263,7 +263,7 @@ fn a_mistake_is_refused_with_code_2_and_one_line() {
 
 #[test]
 fn a_watch_on_a_pipe_runs_until_it_is_interrupted() {
-    let cluster = Cluster::start(vec![
+    let cluster = ScriptedNodes::start(vec![
         ("n1", answering_node("n1", ClockState::Unsynchronised)),
         ("n2", Node::Down),
     ]);

@@ -1,10 +1,8 @@
-//! Starts and controls a private cluster of real nodes.
+//! The test kit's cluster, with the gauges and the long waits that measurements need.
 
 use std::{
-    fs::{self, File},
-    os::unix::process::CommandExt as _,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
+    fs,
+    path::{self, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -33,51 +31,39 @@ const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 pub(super) type NodeOptions = [&'static [&'static str]; home::NODES as usize];
 
 pub(super) struct Cluster {
-    home: Arc<Home>,
+    launcher: wiber_testkit::Cluster,
     guard: Arc<Guard>,
-    folder: PathBuf,
     nodes: Vec<NodeSpec>,
     options: NodeOptions,
-    /// The nodes' processes, in the order of `nodes`; `None` for a stopped node.
-    running: Vec<Option<Child>>,
     /// When the last node was started for the first time.
     started_at: Instant,
 }
 
 impl Cluster {
-    /// Starts three nodes without waiting until they are ready. `nats_ports` has a port for each node, or is empty.
-    /// `settings` has further lines of `cluster.yaml`.
+    /// Starts three nodes without waiting until they are ready. `settings` has further lines of `cluster.yaml`.
     pub(super) fn start(
-        home: Arc<Home>,
+        home: &Home,
         guard: Arc<Guard>,
         options: NodeOptions,
-        nats_ports: &[u16],
+        has_nats: bool,
         settings: &str,
     ) -> anyhow::Result<Self> {
-        let nodes = home::free_nodes()?;
-        let folder = home.folder().join(format!("cluster-{}", nodes[0].port));
-        fs::create_dir_all(&folder)?;
-        let lines: Vec<String> = nodes
-            .iter()
-            .enumerate()
-            .map(|(at, NodeSpec { id, host, port })| {
-                let nats = nats_ports
-                    .get(at)
-                    .map(|port| format!(", nats: {port}"))
-                    .unwrap_or_default();
-                format!("  - {{ id: {id}, host: {host}, port: {port}{nats} }}\n")
-            })
-            .collect();
-        fs::write(
-            folder.join("cluster.yaml"),
-            format!("nodes:\n{}{settings}", lines.concat()),
-        )?;
+        let binary = path::absolute(home.node_binary())?;
+        ensure!(binary.is_file(), "{} is missing", binary.display());
+        let launcher = wiber_testkit::Cluster::new_in(home.folder(), binary, options.len());
+        if has_nats {
+            launcher.open_nats_ports();
+        }
+        launcher.configure(settings);
+        let node = |at| NodeSpec {
+            id: wiber_testkit::node_id(at),
+            host: launcher.address(at).ip().to_string(),
+            port: launcher.port(at),
+        };
         let mut cluster = Self {
-            home,
+            nodes: (0..options.len()).map(node).collect(),
+            launcher,
             guard,
-            folder,
-            running: nodes.iter().map(|_| None).collect(),
-            nodes,
             options,
             started_at: Instant::now(),
         };
@@ -96,53 +82,48 @@ impl Cluster {
         &self.nodes
     }
 
+    pub(super) fn nats_ports(&self) -> Vec<u16> {
+        (0..self.nodes.len())
+            .map(|at| self.launcher.nats_address(at).port())
+            .collect()
+    }
+
     pub(super) fn config(&self) -> PathBuf {
-        self.folder.join("cluster.yaml")
+        self.launcher.config()
     }
 
     pub(super) fn data_root(&self) -> PathBuf {
-        self.folder.join("data")
+        self.launcher.data_root()
     }
 
     pub(super) fn pid(&self, at: usize) -> anyhow::Result<u32> {
-        Ok(self.running[at].as_ref().context("the node does not run")?.id())
+        ensure!(self.launcher.running().contains(&at), "the node does not run");
+        Ok(self.launcher.process(at).child.id())
+    }
+
+    fn pids(&self) -> impl Iterator<Item = u32> {
+        (0..self.nodes.len()).filter_map(|at| self.pid(at).ok())
     }
 
     pub(super) fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
-        let stderr = File::options()
-            .create(true)
-            .append(true)
-            .open(self.folder.join("stderr"))?;
-        let binary = self.home.node_binary();
-        let child = Command::new(binary)
-            .args(["--id", &self.nodes[at].id])
-            .arg("--config")
-            .arg(self.config())
-            .arg("--data-root")
-            .arg(self.data_root())
-            .args(self.options[at])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(stderr)
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("cannot start {}", binary.display()))?;
-        self.guard.watch(child.id())?;
-        self.running[at] = Some(child);
-        Ok(())
+        self.launcher.start_node_with(at, self.options[at]);
+        Ok(self.guard.watch(self.pid(at)?)?)
     }
 
+    /// Sends a signal without waiting for its effect.
     pub(super) fn signal(&self, at: usize, signal: Signal) -> anyhow::Result<()> {
-        let child = self.running[at].as_ref().context("the node does not run")?;
-        kill_process(Pid::from_child(child), signal).context("cannot signal a node")
+        let pid = Pid::from_raw(self.pid(at)?.cast_signed()).context("the node has no process id")?;
+        kill_process(pid, signal).context("cannot signal a node")
     }
 
     /// Waits until a node that got a signal has ended. Fails after [`CHANGE_TIMEOUT`].
     pub(super) fn await_exit(&mut self, at: usize) -> anyhow::Result<()> {
-        let mut child = self.running[at].take().context("the node does not run")?;
-        wait_for("the node ends", CHANGE_TIMEOUT, || Ok(child.try_wait()?))?;
-        self.guard.forget(child.id())?;
-        Ok(())
+        let pid = self.pid(at)?;
+        wait_for("the node ends", CHANGE_TIMEOUT, || {
+            Ok(self.launcher.has_exited(at).then_some(()))
+        })?;
+        self.launcher.wait_for_exit(at);
+        Ok(self.guard.forget(pid)?)
     }
 
     pub(super) fn status(&self, at: usize) -> Option<NodeStatus> {
@@ -199,9 +180,8 @@ impl Cluster {
         let began = Instant::now();
         self.start_node(at)?;
         wait_for("the node is ready", RESTART_TIMEOUT, || {
-            let child = self.running[at].as_mut().context("the node does not run")?;
             ensure!(
-                child.try_wait()?.is_none(),
+                !self.launcher.has_exited(at),
                 "the node ended instead of becoming ready"
             );
             let ready = admin::get(&self.nodes[at], "/readyz").is_some_and(|(code, _)| code == 200);
@@ -212,8 +192,7 @@ impl Cluster {
 
     /// Returns the memory of each running node. Empty if the system does not report it.
     pub(super) fn memory(&self) -> Vec<Memory> {
-        let running = self.running.iter().flatten();
-        running.filter_map(|child| machine::memory(child.id())).collect()
+        self.pids().filter_map(machine::memory).collect()
     }
 
     /// Returns the size of the files in a folder of the first node, without the space that they reserve.
@@ -229,23 +208,16 @@ impl Cluster {
 
     /// Returns the processor time that each running node has used so far. Empty if the system does not report it.
     pub(super) fn processor_times(&self) -> Vec<Duration> {
-        let running = self.running.iter().flatten();
-        running
-            .filter_map(|child| machine::processor_time(child.id()))
-            .collect()
+        self.pids().filter_map(machine::processor_time).collect()
     }
 
     /// Makes all nodes run again after a failed measurement: restarts ended nodes, and resumes frozen ones.
     pub(super) fn revive(&mut self) -> anyhow::Result<()> {
         for at in 0..self.nodes.len() {
-            let ended = match &mut self.running[at] {
-                Some(child) => child.try_wait()?.is_some(),
-                None => true,
-            };
-            if ended {
-                if let Some(child) = self.running[at].take() {
-                    self.guard.forget(child.id())?;
-                }
+            if self.pid(at).is_err() {
+                self.start_node(at)?;
+            } else if self.launcher.has_exited(at) {
+                self.await_exit(at)?;
                 self.start_node(at)?;
             } else {
                 self.signal(at, Signal::CONT)?;
@@ -254,9 +226,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the last line that the nodes wrote to stderr, for an error message.
+    /// Returns the last line of a node that wrote to stderr, for an error message.
     pub(super) fn last_error_line(&self) -> String {
-        let said = fs::read_to_string(self.folder.join("stderr")).unwrap_or_default();
+        let read = |at| fs::read_to_string(self.launcher.stderr_file(at)).unwrap_or_default();
+        let said: String = (0..self.nodes.len()).map(read).collect();
         match said.lines().last() {
             Some(line) => format!("last line on the nodes' stderr: {line}"),
             None => "the nodes wrote nothing to stderr".to_owned(),
@@ -266,16 +239,15 @@ impl Cluster {
     /// Kills the nodes and removes their data.
     pub(super) fn end(mut self) -> anyhow::Result<()> {
         self.kill_all();
-        fs::remove_dir_all(&self.folder).context("cannot remove the cluster's data")
+        fs::remove_dir_all(self.data_root()).context("cannot remove the cluster's data")
     }
 
     fn kill_all(&mut self) {
-        for child in self.running.iter_mut().filter_map(Option::take) {
-            let mut child = child;
-            let _ = child.kill();
-            let _ = child.wait();
-            let _ = self.guard.forget(child.id());
+        for pid in self.pids() {
+            // This fails only if the guard's shell has ended, and then the shell kills nothing.
+            drop(self.guard.forget(pid));
         }
+        self.launcher.kill_all();
     }
 }
 

@@ -72,11 +72,15 @@ pub(super) fn measure(
 
 /// Starts a cluster, and returns it with its NATS ports.
 pub(super) fn start_wiber(home: &Arc<Home>, guard: &Arc<Guard>) -> anyhow::Result<(Cluster, Vec<NodeSpec>)> {
-    let ports = home::free_ports(home::NODES)?;
-    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports, "")?;
+    let cluster = Cluster::start(home, guard.clone(), [&[]; 3], true, "")?;
     cluster.await_settled()?;
     let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
-    let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();
+    let nodes: Vec<NodeSpec> = cluster
+        .nodes()
+        .iter()
+        .zip(cluster.nats_ports())
+        .map(at_port)
+        .collect();
     Ok((cluster, nodes))
 }
 

@@ -86,7 +86,7 @@ pub(super) fn measure(
     let base = base.map(|base| ("base", Arc::new(home.with_binary(base))));
     for _ in 0..plan.rounds.min(3) {
         for (system, home) in [("Wiber", home.clone())].into_iter().chain(base.clone()) {
-            let cluster = Cluster::start(home, guard.clone(), [&[]; 3], &[], "")?;
+            let cluster = Cluster::start(&home, guard.clone(), [&[]; 3], false, "")?;
             let leader = &cluster.nodes()[cluster.await_settled()?];
             let mut round = Round {
                 system,

@@ -77,7 +77,7 @@ pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Ve
         (Part::Results, options.with_results, records::LIMITS),
     ] {
         if count > 0 && (options.parts.is_empty() || options.parts.contains(&part)) {
-            let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], limits)?;
+            let cluster = Cluster::start(home, guard.clone(), [&[]; 3], false, limits)?;
             let found = match part {
                 Part::Retrying | Part::Sleeping => put_off(&cluster, options, part),
                 Part::Children => children::join(&cluster, options.children),

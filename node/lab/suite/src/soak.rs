@@ -117,14 +117,14 @@ pub(super) fn run(options: &SoakOptions, home: &Arc<Home>) -> anyhow::Result<Vec
     wiber_net::open_files::raise_limit();
     let length = Duration::from_secs_f64(options.minutes * 60.0);
     let guard = Arc::new(Guard::start(home.folder(), length + Duration::from_mins(10))?);
-    let ports = home::free_ports(home::NODES + 1)?;
-    let (gateway_port, nats_ports) = ports.split_first().context("no ports")?;
-    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], nats_ports, SETTINGS)?;
+    let gateway_port = home::free_ports(1)?[0];
+    let cluster = Cluster::start(home, guard.clone(), [&[]; 3], true, SETTINGS)?;
+    let nats_ports = cluster.nats_ports();
     cluster.await_settled()?;
-    let mut gateway = start_gateway(home, &cluster, *gateway_port)?;
+    let mut gateway = start_gateway(home, &cluster, gateway_port)?;
     guard.watch(gateway.id())?;
     wait_for("the gateway answers", Duration::from_mins(1), || {
-        Ok(http::is_healthy(*gateway_port).then_some(()))
+        Ok(http::is_healthy(gateway_port).then_some(()))
     })?;
     line::prepare(&cluster.nodes()[0])?;
 
@@ -141,7 +141,7 @@ pub(super) fn run(options: &SoakOptions, home: &Arc<Home>) -> anyhow::Result<Vec
                 number: tally.rounds,
                 node: &cluster.nodes()[at],
                 nats_port: nats_ports[at],
-                gateway_port: *gateway_port,
+                gateway_port,
             }) {
                 tally.failures += 1;
                 tally.last_error = format!("{error:#}");

@@ -76,11 +76,16 @@ impl Cluster {
     /// Writes a configuration with `count` nodes, without starting them. `binary` is the nodes' executable: an absolute path,
     /// or the name of a file in the cluster's directory.
     pub fn new(binary: impl Into<PathBuf>, count: usize) -> Self {
+        Self::new_in(&std::env::temp_dir(), binary, count)
+    }
+
+    /// Like [`Self::new`], with the cluster's directory inside `parent`.
+    pub fn new_in(parent: &Path, binary: impl Into<PathBuf>, count: usize) -> Self {
         let mut cluster = Self {
             addresses: Vec::new(),
             nodes: Vec::new(),
             binary: binary.into(),
-            folder: tempfile::tempdir().expect("a directory"),
+            folder: tempfile::tempdir_in(parent).expect("a directory"),
             ports: PortBlock::claim(),
             open_files: None,
             variables: Vec::new(),
@@ -263,7 +268,7 @@ impl Cluster {
         self.variables.push((at, name.to_owned(), value.to_owned()));
     }
 
-    fn stderr_file(&self, at: usize) -> PathBuf {
+    pub fn stderr_file(&self, at: usize) -> PathBuf {
         self.path(&format!("{}.stderr", node_id(at)))
     }
 
