@@ -8,7 +8,7 @@ pub mod config;
 pub mod error;
 pub mod headers;
 pub(crate) mod routes;
-pub(crate) mod target;
+pub(crate) mod stream_target;
 pub mod times;
 
 /// The level of the `JetStream` API that `nats-server` 2.14 has.

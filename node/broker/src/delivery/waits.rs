@@ -103,11 +103,11 @@ impl Wait {
         }
         match state.job(&self.queue, &self.job, state.clock_ms) {
             Some(view) if self.owner.is_some() && self.owner != view.details.user => WaitCheck::End(None),
-            Some(JobView { record, .. }) if !record.state.has_ended() => {
+            Some(JobView { details, .. }) if !details.state.has_ended() => {
                 (self.job, self.group) = (
                     JobRef {
-                        id: record.id,
-                        serial: record.serial,
+                        id: details.id,
+                        serial: details.serial,
                     },
                     group,
                 );
@@ -226,9 +226,9 @@ impl Waits {
                 .filter(|wait| wait.job == job && wait.queue == queue)
             {
                 (wait.is_confirmed, wait.searched_group) = (true, group);
-                wait.job = found.map_or(job, |JobView { record, .. }| JobRef {
-                    id: record.id,
-                    serial: record.serial,
+                wait.job = found.map_or(job, |JobView { details, .. }| JobRef {
+                    id: details.id,
+                    serial: details.serial,
                 });
                 self.listener.wake(tag);
             }

@@ -9,7 +9,7 @@ use wiber_protocol::{line::MAX_BATCH_RECORDS, quantity::exact_size};
 use super::{
     error::{ApiError, require, require_with},
     needs_newer_api,
-    target::{Draft, Target},
+    stream_target::{Draft, Target},
 };
 
 /// A batch is dropped when it gets no message for this long.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use wiber_protocol::pattern::PatternMap;
 use wiber_state::Streams;
 
-use super::{config::StreamConfig, target::Target};
+use super::{config::StreamConfig, stream_target::Target};
 use crate::replica::Replica;
 
 /// The streams by subject and by name.

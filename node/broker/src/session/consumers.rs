@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Session;
 use crate::{
     broker::consumers::NatsConsumer,
-    jetstream::{config::ConsumerConfig, target::Target},
+    jetstream::{config::ConsumerConfig, stream_target::Target},
     rights::{Forbidden, Rights, SubjectUse, TopicRight},
 };
 

@@ -14,7 +14,7 @@ use crate::{
         error::ApiError,
         headers,
         routes::RouteCache,
-        target::{Draft, Target, schedule},
+        stream_target::{Draft, Target, schedule},
         times::duration_text,
     },
     observe::counters::{Counters, count_many},

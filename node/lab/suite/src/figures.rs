@@ -9,7 +9,7 @@ use super::{
     plan::{Row, Scale},
     readback::ReadBack,
 };
-use crate::numbers::{count, group};
+use crate::numbers::group;
 
 /// The highest or lowest acceptable value of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -197,6 +197,7 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::numbers::count;
 
     #[test]
     fn a_target_is_met_at_its_bound() {

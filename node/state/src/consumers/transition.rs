@@ -272,7 +272,7 @@ impl Transition<'_> {
             Self::Lapsed => job.delivery = 0,
 
             Self::Dead { letter, parks: true } => {
-                (job.place, job.copy) = (PendingPlace::Parked, Some(letter))
+                (job.place, job.copy) = (PendingPlace::Parked, Some(letter));
             }
             Self::Acknowledged
             | Self::Terminated

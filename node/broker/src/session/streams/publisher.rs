@@ -23,7 +23,7 @@ use crate::{
         error::{ApiError, require},
         headers,
         routes::Routes,
-        target::{Draft, Target},
+        stream_target::{Draft, Target},
     },
     observe::counters::count,
     rights::TopicRight,

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 
 use super::{Reading, Round};
-use crate::{figures, guard::Guard, home, machine, plan::Plan, wait_for};
+use crate::{guard::Guard, home, machine, plan::Plan, wait_for};
 
 const REDIS: &str = "redis-server";
 const DEFAULTS: &str = "with defaults";

@@ -12,7 +12,7 @@ use crate::{
     clock::Moment,
     jetstream::{
         error::ApiError,
-        target::{Draft, Target},
+        stream_target::{Draft, Target},
     },
     write::{BATCH_BYTES, BATCH_RECORDS},
 };

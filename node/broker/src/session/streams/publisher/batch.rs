@@ -8,7 +8,7 @@ use wiber_telemetry::audit::Entry;
 
 use crate::{
     broker::{Pending, Route, Write},
-    jetstream::{error::ApiError, target::Target},
+    jetstream::{error::ApiError, stream_target::Target},
     observe::counters::{count, count_many},
     session::{Session, audit},
     write::PublishResult,

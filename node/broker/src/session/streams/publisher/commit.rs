@@ -10,7 +10,7 @@ use crate::{
     clock::Moment,
     jetstream::{
         error::{ApiError, require},
-        target::{Draft, Target},
+        stream_target::{Draft, Target},
     },
     platform::pauses::share_thread,
     session::Session,

@@ -4,11 +4,6 @@ pub(crate) mod schedule;
 
 use std::{borrow::Cow, collections::BTreeSet, ops::Bound, sync::Arc};
 
-use crate::{
-    clock::Moment,
-    rights::{Rights, SubjectUse, TopicRight},
-    write::Stamper,
-};
 use bytes::Bytes;
 use serde_json::json;
 use wiber_protocol::{
@@ -23,6 +18,11 @@ use super::{
     error::{ApiError, require},
     headers,
     times::parse_duration,
+};
+use crate::{
+    clock::Moment,
+    rights::{Rights, SubjectUse, TopicRight},
+    write::Stamper,
 };
 
 /// Maximum length of a stored subject. It is large enough for the NATS object store to encode a 1,024-byte object name
