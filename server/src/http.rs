@@ -35,8 +35,8 @@ mod page;
 mod page_data;
 mod prefix;
 mod queue_jobs;
-mod queue_schedules;
 mod queues;
+mod recording;
 mod records;
 mod rest;
 mod results;
@@ -98,6 +98,7 @@ pub(crate) fn router(
         .merge(batch::routes())
         .merge(results::routes())
         .merge(trace::routes())
+        .merge(recording::routes())
         .merge(faults::routes())
         .merge(goals::routes())
         .merge(search::routes())
@@ -106,7 +107,6 @@ pub(crate) fn router(
         .merge(clients::routes())
         .merge(sample::routes())
         .merge(schedules::routes())
-        .merge(queue_schedules::routes())
         .merge(listing::routes())
         .merge(groups::routes())
         .merge(jobs::routes())

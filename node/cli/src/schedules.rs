@@ -226,10 +226,7 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.action {
             None => {
-                let schedules = match queue {
-                    Some(queue) => client.queue_schedules(queue).list().await?,
-                    None => client.schedules().await?,
-                };
+                let schedules = client.schedules_of(queue).list().await?;
                 SCHEDULES.print_with_rare_column(&schedules, options.json, |of| {
                     of.warning.is_some() || of.abandoned
                 })
@@ -302,20 +299,14 @@ async fn apply(
     let (text, document) = match change {
         Change::Set(declared) => {
             let (name, schedule) = (&declared.name, declared.schedule(queue)?);
-            let set = match queue {
-                Some(queue) => client.queue_schedules(queue).set(name, &schedule).await?,
-                None => client.set_schedule(name, &schedule).await?,
-            };
+            let set = client.schedules_of(queue).set(name, &schedule).await?;
             if let Some(warning) = &set.warning {
                 warn(&format!("warning: the schedule {}: {warning}", set.name));
             }
             report("set", set)
         }
         Change::Delete(Named { name }) => {
-            match queue {
-                Some(queue) => client.queue_schedules(queue).delete(name).await?,
-                None => client.delete_schedule(name).await?,
-            }
+            client.schedules_of(queue).delete(name).await?;
             (
                 format!("deleted {name}"),
                 json!({"name": name, "action": "deleted"}),

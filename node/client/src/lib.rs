@@ -64,7 +64,6 @@ mod outside;
 mod own_connection;
 mod people;
 mod publish;
-mod queue_schedules;
 mod read;
 mod read_all;
 mod reasons;
@@ -148,12 +147,11 @@ pub use crate::{
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
     people::{NewsFeed, UserError},
     publish::{DEFAULT_PUBLISH_DEADLINE, NewJob, Publish, PublishError, Published},
-    queue_schedules::QueueSchedules,
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,
     refusal::Refusal,
     request::{ReplyError, RequestError, ServeError},
-    schedules::ScheduleError,
+    schedules::{QueueSchedules, ScheduleError, Schedules},
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},
 };

@@ -1,79 +1,57 @@
-//! Declares, lists and deletes schedules (`docs/schedules.md`).
+//! Declares, lists, pauses and deletes schedules (`docs/schedules.md`).
+
+mod error;
 
 use tokio::time::Instant;
-use wiber_protocol::line::{LineError, MAX_LISTED, Reply, ScheduleCommand, ScheduleReply, WorkRefusal};
+use wiber_protocol::{
+    job::Enqueued,
+    line::{MAX_LISTED, QueueScheduleCommand as Command, ScheduleCommand, ScheduleReply},
+};
 
+pub use self::error::ScheduleError;
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, Refusal, Schedule, ScheduleDetails, SchedulePage,
+    Client, DEFAULT_PUBLISH_DEADLINE, Schedule, ScheduleDetails, SchedulePage,
     attempts::{GaveUp, Outcome, Repeat},
     link::Answer,
 };
 
-const NO_QUEUE_SCHEDULES: &str =
-    "the schedules of a queue need log format 5: upgrade all nodes, and run `wiber switch-format`";
-
-/// Why a request about schedules failed. Only after [`Self::Unknown`] can it have had an effect.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ScheduleError {
-    /// No schedule has this name.
-    #[error("there is no such schedule")]
-    NoSuchSchedule,
-    /// No queue has this name.
-    #[error("there is no such queue; declare it first")]
-    NoSuchQueue,
-    /// The queue did not take a run that was requested. The text says why.
-    #[error("{0}")]
-    RunRefused(String),
-    /// The request is invalid. The text says why.
-    #[error("{0}")]
-    Invalid(String),
-    /// The cluster has no room for the schedule. The text names the limits.
-    #[error("{0}")]
-    TooMany(String),
-    /// A member of the cluster is too old for schedules, or is pinned to an older log format.
-    #[error("{0}")]
-    NeedsUpgrade(String),
-    /// Access was denied.
-    #[error("{0}")]
-    Rejected(String),
-    /// The change may have been made, or may still be made. It is safe to repeat it.
-    #[error("it is not known whether the schedule was changed: {0}")]
-    Unknown(String),
-    /// The deadline passed. The text lists each node's error.
-    #[error("no node could serve the schedules: {0}")]
-    Unavailable(String),
+/// The schedules of one queue, or of the whole cluster.
+///
+/// A schedule has two addresses: its name in the cluster, and its name within its queue. Only the handle of a queue can
+/// declare, pause, resume and run a schedule. That handle needs log format 5.
+///
+/// ```no_run
+/// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ScheduleError> {
+/// let nightly = wiber_client::Schedule::cron("reports", "30 2 * * *", "UTC").job_name("sales");
+/// let schedules = client.queue_schedules("reports");
+/// schedules.set("nightly", &nightly).await?;
+/// println!("{}", schedules.run_now("nightly").await?.id);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Schedules {
+    client: Client,
+    queue: Option<String>,
 }
 
-impl From<LineError> for ScheduleError {
-    fn from(error: LineError) -> Self {
-        Self::Invalid(error.to_string().replace("ERR usage: ", ""))
-    }
-}
-
-impl ScheduleError {
-    /// Returns the error for a definite refusal.
-    fn of(line: &str) -> Option<Self> {
-        Some(match (ScheduleReply::parse(line), WorkRefusal::parse(line)) {
-            (Some(ScheduleReply::NoSchedule(_)), _) => Self::NoSuchSchedule,
-            (Some(ScheduleReply::BadSchedule(cause)), _) => Self::Invalid(cause),
-            (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
-            (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
-            _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
-            // The client checks each command, so only a node that does not know `--queue` explains the verb.
-            _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
-            (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
-            _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
-            _ if let Some(max) = line.strip_prefix("ERR too_large ") => {
-                Self::Invalid(format!("a message of this cluster has at most {max} bytes"))
-            }
-            _ if matches!(Reply::parse(line), Some(Reply::Refused { .. })) => Self::Rejected(line.to_owned()),
-            _ => return None,
-        })
-    }
-}
+/// The schedules of one queue.
+pub type QueueSchedules = Schedules;
 
 impl Client {
+    /// Returns a handle for the schedules of a queue, or with `None` for all schedules. This sends nothing.
+    pub fn schedules_of(&self, queue: Option<&str>) -> Schedules {
+        Schedules {
+            client: self.clone(),
+            queue: queue.map(str::to_owned),
+        }
+    }
+
+    /// Returns a handle for the schedules of a queue. This sends nothing.
+    pub fn queue_schedules(&self, queue: &str) -> QueueSchedules {
+        self.schedules_of(Some(queue))
+    }
+
     /// Creates or replaces a schedule. A program may repeat this at each start: the next run moves only if the times change.
     /// A cron expression that cannot mean what it gets is accepted; its [`ScheduleDetails::warning`] is also logged.
     ///
@@ -91,15 +69,127 @@ impl Client {
         name: &str,
         schedule: &Schedule,
     ) -> Result<ScheduleDetails, ScheduleError> {
-        let command = ScheduleCommand::Set(name.to_owned(), schedule.clone());
-        self.change_schedule(&command).await
+        self.schedules_of(None).set(name, schedule).await
     }
 
-    pub(crate) async fn change_schedule(
+    /// Ends a schedule. Its stored runs stay.
+    pub async fn delete_schedule(&self, name: &str) -> Result<(), ScheduleError> {
+        self.schedules_of(None).delete(name).await
+    }
+
+    /// Returns a schedule with its last and its next run, or `None` if there is no such schedule.
+    pub async fn schedule(&self, name: &str) -> Result<Option<ScheduleDetails>, ScheduleError> {
+        self.schedules_of(None).get(name).await
+    }
+
+    /// Returns all schedules, sorted by name. A queue's schedule that shares its name is called `<queue>/<name>`.
+    pub async fn schedules(&self) -> Result<Vec<ScheduleDetails>, ScheduleError> {
+        self.schedules_of(None).list().await
+    }
+
+    /// Returns up to `limit` schedules behind the name `after`. A page has at most [`MAX_LISTED`], and fewer if they are large.
+    pub async fn schedules_page(
         &self,
-        command: &ScheduleCommand,
+        after: Option<&str>,
+        limit: u64,
+    ) -> Result<SchedulePage, ScheduleError> {
+        self.schedules_of(None).page(after, limit).await
+    }
+}
+
+impl Schedules {
+    /// Creates or replaces a schedule. For a queue's handle, its topic must be that queue. The next run moves only if the
+    /// times change, and a pause goes on.
+    pub async fn set(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
+        self.set_by(false, name, schedule).await
+    }
+
+    /// Like [`Self::set`], for a worker. The schedule is [`ScheduleDetails::abandoned`] while no connected worker names it in its
+    /// [`WorkerInfo`](wiber_protocol::job::WorkerInfo).
+    pub async fn declare(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
+        self.set_by(true, name, schedule).await
+    }
+
+    /// Leaves out all runs until [`Self::resume`].
+    pub async fn pause(&self, name: &str) -> Result<ScheduleDetails, ScheduleError> {
+        self.change(Command::Pause(name.to_owned())).await
+    }
+
+    /// Ends a pause. The next run comes at its usual time.
+    pub async fn resume(&self, name: &str) -> Result<ScheduleDetails, ScheduleError> {
+        self.change(Command::Resume(name.to_owned())).await
+    }
+
+    /// Enqueues one extra run, also during a pause or an open run. Calling it again after [`ScheduleError::Unknown`] may enqueue a
+    /// second one; [`Self::run_once`] avoids that.
+    pub async fn run_now(&self, name: &str) -> Result<Enqueued, ScheduleError> {
+        let mut job = self
+            .run_once(name, self.client.inner.outside.random_u64())
+            .await?;
+        // Only an earlier attempt of this call can have had the token.
+        job.duplicate = false;
+        Ok(job)
+    }
+
+    /// Like [`Self::run_now`], but calls with the same `token` enqueue one job, for as long as the cluster remembers ids.
+    pub async fn run_once(&self, name: &str, token: u64) -> Result<Enqueued, ScheduleError> {
+        let (name, token) = (name.to_owned(), Some(token));
+        let job = |reply, _| match reply {
+            ScheduleReply::Run(job) => Some(job),
+            _ => None,
+        };
+        self.ask(Command::Run { name, token }, job).await
+    }
+
+    /// Ends a schedule. Its jobs stay.
+    pub async fn delete(&self, name: &str) -> Result<(), ScheduleError> {
+        let deleted = |reply, may_be_done| match reply {
+            ScheduleReply::Deleted(_) => Some(()),
+            ScheduleReply::NoSchedule(_) if may_be_done => Some(()),
+            _ => None,
+        };
+        self.ask(Command::Delete(name.to_owned()), deleted).await
+    }
+
+    /// Returns a schedule with its last runs, or `None` if there is no such schedule.
+    pub async fn get(&self, name: &str) -> Result<Option<ScheduleDetails>, ScheduleError> {
+        Ok(self.read(Command::Show(name.to_owned())).await?.schedules.pop())
+    }
+
+    /// Returns all schedules, sorted by name.
+    pub async fn list(&self) -> Result<Vec<ScheduleDetails>, ScheduleError> {
+        let mut all = self.page(None, MAX_LISTED).await?;
+        while let Some(after) = all.next_after {
+            let page = self.page(Some(&after), MAX_LISTED).await?;
+            all.schedules.extend(page.schedules);
+            all.next_after = page.next_after;
+        }
+        Ok(all.schedules)
+    }
+
+    /// Returns a part of the list, like [`Client::schedules_page`].
+    pub async fn page(&self, after: Option<&str>, limit: u64) -> Result<SchedulePage, ScheduleError> {
+        let after = after.map(str::to_owned);
+        self.read(Command::List { after, limit }).await
+    }
+
+    async fn set_by(
+        &self,
+        by_worker: bool,
+        name: &str,
+        schedule: &Schedule,
     ) -> Result<ScheduleDetails, ScheduleError> {
-        self.ask_schedules(command, |reply, _| match reply {
+        let (name, schedule) = (name.to_owned(), schedule.clone());
+        self.change(Command::Set {
+            name,
+            schedule,
+            by_worker,
+        })
+        .await
+    }
+
+    async fn change(&self, command: Command) -> Result<ScheduleDetails, ScheduleError> {
+        self.ask(command, |reply, _| match reply {
             ScheduleReply::Set(details) => {
                 if let Some(warning) = &details.warning {
                     tracing::warn!("the schedule {}: {warning}", details.name);
@@ -111,54 +201,8 @@ impl Client {
         .await
     }
 
-    /// Ends a schedule. Its stored runs stay.
-    pub async fn delete_schedule(&self, name: &str) -> Result<(), ScheduleError> {
-        self.end_schedule(&ScheduleCommand::Delete(name.to_owned())).await
-    }
-
-    pub(crate) async fn end_schedule(&self, command: &ScheduleCommand) -> Result<(), ScheduleError> {
-        self.ask_schedules(command, |reply, may_be_done| match reply {
-            ScheduleReply::Deleted(_) => Some(()),
-            ScheduleReply::NoSchedule(_) if may_be_done => Some(()),
-            _ => None,
-        })
-        .await
-    }
-
-    /// Returns a schedule with its last and its next run, or `None` if there is no such schedule.
-    pub async fn schedule(&self, name: &str) -> Result<Option<ScheduleDetails>, ScheduleError> {
-        let mut page = self
-            .read_schedules(&ScheduleCommand::Show(name.to_owned()))
-            .await?;
-        Ok(page.schedules.pop())
-    }
-
-    /// Returns all schedules, sorted by name. A queue's schedule that shares its name is called `<queue>/<name>`.
-    pub async fn schedules(&self) -> Result<Vec<ScheduleDetails>, ScheduleError> {
-        let mut all = self.schedules_page(None, MAX_LISTED).await?;
-        while let Some(after) = all.next_after {
-            let page = self.schedules_page(Some(&after), MAX_LISTED).await?;
-            all.schedules.extend(page.schedules);
-            all.next_after = page.next_after;
-        }
-        Ok(all.schedules)
-    }
-
-    /// Returns up to `limit` schedules behind the name `after`. A page has at most [`MAX_LISTED`], and fewer if they are large.
-    pub async fn schedules_page(
-        &self,
-        after: Option<&str>,
-        limit: u64,
-    ) -> Result<SchedulePage, ScheduleError> {
-        let after = after.map(str::to_owned);
-        self.read_schedules(&ScheduleCommand::List { after, limit }).await
-    }
-
-    pub(crate) async fn read_schedules(
-        &self,
-        command: &ScheduleCommand,
-    ) -> Result<SchedulePage, ScheduleError> {
-        let page = self.ask_schedules(command, |reply, _| match reply {
+    async fn read(&self, command: Command) -> Result<SchedulePage, ScheduleError> {
+        let page = self.ask(command, |reply, _| match reply {
             ScheduleReply::Page(page) => Some(page),
             _ => None,
         });
@@ -168,15 +212,37 @@ impl Client {
         })
     }
 
+    /// Returns the command in the form for this handle's address.
+    fn addressed(&self, command: Command) -> Result<ScheduleCommand, ScheduleError> {
+        Ok(match (&self.queue, command) {
+            (Some(queue), command) => ScheduleCommand::OfQueue(queue.clone(), command),
+            (
+                None,
+                Command::Set {
+                    name,
+                    schedule,
+                    by_worker: false,
+                },
+            ) => ScheduleCommand::Set(name, schedule),
+            (None, Command::Delete(name)) => ScheduleCommand::Delete(name),
+            (None, Command::Show(name)) => ScheduleCommand::Show(name),
+            (None, Command::List { after, limit }) => ScheduleCommand::List { after, limit },
+            (None, _) => {
+                let cause = "this request needs the schedule's queue; use `Client::queue_schedules`";
+                return Err(ScheduleError::Invalid(cause.to_owned()));
+            }
+        })
+    }
+
     /// Sends a command with retries. `result` returns `None` for a reply that is no success. Its second argument is true if an
     /// earlier attempt may have taken effect.
-    pub(crate) async fn ask_schedules<T>(
+    async fn ask<T>(
         &self,
-        command: &ScheduleCommand,
+        command: Command,
         result: impl Fn(ScheduleReply, bool) -> Option<T>,
     ) -> Result<T, ScheduleError> {
         let (mut line, until) = (Vec::new(), Instant::now() + DEFAULT_PUBLISH_DEADLINE);
-        command.write(&mut line)?;
+        self.addressed(command)?.write(&mut line)?;
         let judge = |Answer { reply, .. }: &Answer, may_be_done| {
             if let Some(result) = ScheduleReply::parse(reply).and_then(|reply| result(reply, may_be_done)) {
                 return Outcome::Done(Ok(result));
@@ -184,10 +250,11 @@ impl Client {
             match ScheduleError::of(reply) {
                 Some(error) if may_be_done => Outcome::Done(Err(ScheduleError::Unknown(error.to_string()))),
                 Some(error) => Outcome::Done(Err(error)),
-                None => self.inner.judge_failure(reply),
+                None => self.client.inner.judge_failure(reply),
             }
         };
         let asked = self
+            .client
             .inner
             .retry_until(&line.into(), Repeat::Idempotent, until, judge)
             .await;

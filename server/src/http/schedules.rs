@@ -1,49 +1,93 @@
-//! The routes that declare, list and delete schedules.
+//! The routes of schedules. A schedule has two addresses: `/api/schedules/{name}`, and its name within its queue.
 
-use std::collections::BTreeMap;
+mod declaration;
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
-use serde::Serialize;
-use wiber_client::{Overlap, Schedule, ScheduleDetails, ScheduleError, SchedulePage, Times};
+use serde::{Deserialize, Serialize};
+use wiber_client::{ScheduleDetails, ScheduleError, SchedulePage, Schedules};
 use wiber_protocol::{
-    line::{MAX_LISTED, check_key, check_listed_schedule_name, check_topic},
-    schedule::EVERY_MS,
+    job::Enqueued,
+    line::{MAX_LISTED, check_listed_schedule_name},
 };
 
+use self::declaration::{ForQueue, ForTopic};
 use super::body::JsonBody;
 use crate::{
-    openapi::{
-        Routes, Section,
-        schemas::{ScheduleName, TopicName},
-    },
+    openapi::{Routes, Section, schemas::ScheduleName},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
+/// Every reader of JSON keeps the whole numbers up to this one apart.
+const MAX_TOKEN: u64 = (1 << 53) - 1;
+
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Messages)
-        .for_publish("GET /api/schedules", list)
+        .for_publish("GET /api/schedules", |gateway, query| {
+            list(gateway, PathOf(Address::default()), query)
+        })
         .summary("list_schedules", "List schedules")
         .for_publish("GET /api/schedules/{name}", show)
         .summary("get_schedule", "Show a schedule")
         .errors(&[404])
-        .for_operate("PUT /api/schedules/{name}", set)
+        .for_operate("PUT /api/schedules/{name}", set_for_topic)
         .summary("put_schedule", "Declare a schedule")
         .details("Creates or replaces the whole schedule. Its next run moves only if `cron`, `zone` or `every_ms` changes.")
         .errors(&[504, 507])
         .for_operate("DELETE /api/schedules/{name}", delete)
         .summary("delete_schedule", "End a schedule")
         .errors(&[404, 504])
+        .section(Section::Queues)
+        .for_publish("GET /api/queues/{queue}/schedules", list)
+        .summary("list_queue_schedules", "List a queue's schedules")
+        .errors(&[404])
+        .for_publish("GET /api/queues/{queue}/schedules/{name}", show)
+        .summary("get_queue_schedule", "Show a queue's schedule")
+        .errors(&[404])
+        .for_operate("PUT /api/queues/{queue}/schedules/{name}", set_for_queue)
+        .summary("put_queue_schedule", "Declare a queue's schedule")
+        .details("Replaces the whole schedule. Its next run moves only if its times change.")
+        .errors(&[404, 504, 507])
+        .for_operate("DELETE /api/queues/{queue}/schedules/{name}", delete)
+        .summary("delete_queue_schedule", "End a queue's schedule")
+        .errors(&[404, 504])
+        .for_operate("POST /api/queues/{queue}/schedules/{name}/pause", pause)
+        .summary("pause_schedule", "Pause a schedule")
+        .errors(&[404, 504])
+        .for_operate("POST /api/queues/{queue}/schedules/{name}/resume", resume)
+        .summary("resume_schedule", "Resume a schedule")
+        .errors(&[404, 504])
+        .for_operate("POST /api/queues/{queue}/schedules/{name}/run", run)
+        .summary("run_schedule", "Run a schedule now")
+        .details("Enqueues one extra run, also during a pause or an open run.")
+        .errors(&[404, 504, 507])
+}
+
+/// The variables of a path. `name` is empty in the path of a list.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Address {
+    queue: Option<String>,
+    name: String,
+}
+
+impl Address {
+    fn schedules(&self, gateway: &GatewayState) -> Result<Schedules, ApiError> {
+        Ok(gateway
+            .messages
+            .running_client()?
+            .schedules_of(self.queue.as_deref()))
+    }
 }
 
 #[derive(JsonSchema)]
-pub(super) struct SchedulesQuery {
+struct SchedulesQuery {
     /// Lists only the schedules whose names sort after this one.
     #[schemars(with = "Option<ScheduleName>")]
-    pub after: Option<String>,
+    after: Option<String>,
     /// Maximum number of schedules. An answer never has more than 1,000, and fewer if they are large.
     #[schemars(range(min = 1))]
-    pub limit: u64,
+    limit: u64,
 }
 
 from_params!(SchedulesQuery {
@@ -53,92 +97,94 @@ from_params!(SchedulesQuery {
 
 async fn list(
     State(gateway): State<GatewayState>,
+    PathOf(at): PathOf<Address>,
     QueryOf(SchedulesQuery { after, limit }): QueryOf<SchedulesQuery>,
 ) -> Result<Json<SchedulePage>, ApiError> {
-    let client = gateway.messages.running_client()?;
-    Ok(Json(client.schedules_page(after.as_deref(), limit).await?))
+    Ok(Json(at.schedules(&gateway)?.page(after.as_deref(), limit).await?))
 }
 
 async fn show(
     State(gateway): State<GatewayState>,
-    PathOf(name): PathOf<String>,
+    PathOf(at): PathOf<Address>,
     _: QueryOf<NoParams>,
 ) -> Result<Json<ScheduleDetails>, ApiError> {
-    let found = gateway.messages.running_client()?.schedule(&name).await?;
+    let found = at.schedules(&gateway)?.get(&at.name).await?;
     Ok(Json(found.ok_or(ScheduleError::NoSuchSchedule)?))
 }
 
-#[derive(JsonSchema)]
-struct Declaration {
-    /// The topic or queue that gets each run.
-    #[schemars(with = "TopicName")]
-    topic: String,
-    /// Minute, hour, day of the month, month and day of the week. With six fields, the second comes first.
-    cron: Option<String>,
-    /// The time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`.
-    zone: Option<String>,
-    /// Instead of `cron`, the interval between runs: 100 milliseconds to 366 days.
-    #[schemars(range(min = 100))]
-    every_ms: Option<u64>,
-    /// The message of each run, with up to 65,536 bytes. The default is empty.
-    text: Option<String>,
-    /// The key of each run: any text of 1 to 256 bytes.
-    key: Option<String>,
-    headers: Option<BTreeMap<String, String>>,
-    /// `skip` leaves a run out while a group has not ended the previous one. The default is `allow`.
-    overlap: Option<Overlap>,
-}
-
-from_params!(Declaration {
-    topic: checked(check_topic) => given,
-    cron: text(),
-    zone: text(),
-    every_ms: number_in(EVERY_MS),
-    text: text(),
-    key: checked(check_key),
-    headers: texts_by_name(),
-    overlap: one_of(&Overlap::WORDS),
-});
-
-pub(super) fn times(
-    cron: Option<String>,
-    zone: Option<String>,
-    every_ms: Option<u64>,
-) -> Result<Times, ApiError> {
-    if cron.is_some() == every_ms.is_some() {
-        return Err(ApiError::invalid("Expected either `cron` or `every_ms`."));
-    }
-    Ok(Times::of(cron, zone, every_ms)?)
-}
-
-async fn set(
+async fn set_for_topic(
     State(gateway): State<GatewayState>,
-    PathOf(name): PathOf<String>,
+    PathOf(at): PathOf<Address>,
     _: QueryOf<NoParams>,
-    JsonBody(declared): JsonBody<Declaration>,
+    JsonBody(ForTopic { topic, runs }): JsonBody<ForTopic>,
 ) -> Result<Json<ScheduleDetails>, ApiError> {
-    let times = times(declared.cron, declared.zone, declared.every_ms)?;
-    let mut schedule = Schedule::new(declared.topic, times)
-        .text(declared.text.unwrap_or_default())
-        .overlap(declared.overlap.unwrap_or_default());
-    (schedule.key, schedule.headers) = (declared.key, declared.headers.unwrap_or_default());
-    let client = gateway.messages.running_client()?;
-    Ok(Json(client.set_schedule(&name, &schedule).await?))
+    let schedule = runs.schedule(&topic)?;
+    Ok(Json(at.schedules(&gateway)?.set(&at.name, &schedule).await?))
+}
+
+async fn set_for_queue(
+    State(gateway): State<GatewayState>,
+    PathOf(at): PathOf<Address>,
+    _: QueryOf<NoParams>,
+    JsonBody(ForQueue { job_name, runs }): JsonBody<ForQueue>,
+) -> Result<Json<ScheduleDetails>, ApiError> {
+    let mut schedule = runs.schedule(at.queue.as_deref().expect("the path has a queue"))?;
+    if let Some(job_name) = job_name {
+        schedule = schedule.job_name(job_name);
+    }
+    Ok(Json(at.schedules(&gateway)?.set(&at.name, &schedule).await?))
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(super) struct DeletedSchedule {
-    pub name: String,
+struct DeletedSchedule {
+    name: String,
     /// Always `deleted`.
-    pub action: &'static str,
+    action: &'static str,
 }
 
 async fn delete(
     State(gateway): State<GatewayState>,
-    PathOf(name): PathOf<String>,
+    PathOf(at): PathOf<Address>,
     _: QueryOf<NoParams>,
 ) -> Result<Json<DeletedSchedule>, ApiError> {
-    gateway.messages.running_client()?.delete_schedule(&name).await?;
-    let action = "deleted";
+    at.schedules(&gateway)?.delete(&at.name).await?;
+    let (name, action) = (at.name, "deleted");
     Ok(Json(DeletedSchedule { name, action }))
+}
+
+async fn pause(
+    State(gateway): State<GatewayState>,
+    PathOf(at): PathOf<Address>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<ScheduleDetails>, ApiError> {
+    Ok(Json(at.schedules(&gateway)?.pause(&at.name).await?))
+}
+
+async fn resume(
+    State(gateway): State<GatewayState>,
+    PathOf(at): PathOf<Address>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<ScheduleDetails>, ApiError> {
+    Ok(Json(at.schedules(&gateway)?.resume(&at.name).await?))
+}
+
+#[derive(JsonSchema)]
+struct RunNow {
+    /// Makes it safe to repeat the request: those with the same number enqueue one job.
+    token: Option<u64>,
+}
+
+from_params!(RunNow { token: number_in(0..=MAX_TOKEN) } with IS_OPTIONAL);
+
+async fn run(
+    State(gateway): State<GatewayState>,
+    PathOf(at): PathOf<Address>,
+    _: QueryOf<NoParams>,
+    JsonBody(RunNow { token }): JsonBody<RunNow>,
+) -> Result<Json<Enqueued>, ApiError> {
+    let schedules = at.schedules(&gateway)?;
+    Ok(Json(match token {
+        Some(token) => schedules.run_once(&at.name, token).await?,
+        None => schedules.run_now(&at.name).await?,
+    }))
 }

@@ -1,0 +1,69 @@
+//! The errors of requests about schedules.
+
+use wiber_protocol::line::{LineError, Reply, ScheduleReply, WorkRefusal};
+
+use crate::Refusal;
+
+const NO_QUEUE_SCHEDULES: &str =
+    "the schedules of a queue need log format 5: upgrade all nodes, and run `wiber switch-format`";
+
+/// Why a request about schedules failed. Only after [`Self::Unknown`] can it have had an effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// No schedule has this name.
+    #[error("there is no such schedule")]
+    NoSuchSchedule,
+    /// No queue has this name.
+    #[error("there is no such queue; declare it first")]
+    NoSuchQueue,
+    /// The queue did not take a run that was requested. The text says why.
+    #[error("{0}")]
+    RunRefused(String),
+    /// The request is invalid. The text says why.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster has no room for the schedule. The text names the limits.
+    #[error("{0}")]
+    TooMany(String),
+    /// A member of the cluster is too old for schedules, or is pinned to an older log format.
+    #[error("{0}")]
+    NeedsUpgrade(String),
+    /// Access was denied.
+    #[error("{0}")]
+    Rejected(String),
+    /// The change may have been made, or may still be made. It is safe to repeat it.
+    #[error("it is not known whether the schedule was changed: {0}")]
+    Unknown(String),
+    /// The deadline passed. The text lists each node's error.
+    #[error("no node could serve the schedules: {0}")]
+    Unavailable(String),
+}
+
+impl From<LineError> for ScheduleError {
+    fn from(error: LineError) -> Self {
+        Self::Invalid(error.to_string().replace("ERR usage: ", ""))
+    }
+}
+
+impl ScheduleError {
+    /// Returns the error for a definite refusal.
+    pub(super) fn of(line: &str) -> Option<Self> {
+        Some(match (ScheduleReply::parse(line), WorkRefusal::parse(line)) {
+            (Some(ScheduleReply::NoSchedule(_)), _) => Self::NoSuchSchedule,
+            (Some(ScheduleReply::BadSchedule(cause)), _) => Self::Invalid(cause),
+            (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
+            (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
+            _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
+            // The client checks each command, so only a node that does not know `--queue` explains the verb.
+            _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
+            (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
+            _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
+            _ if let Some(max) = line.strip_prefix("ERR too_large ") => {
+                Self::Invalid(format!("a message of this cluster has at most {max} bytes"))
+            }
+            _ if matches!(Reply::parse(line), Some(Reply::Refused { .. })) => Self::Rejected(line.to_owned()),
+            _ => return None,
+        })
+    }
+}
