@@ -19,6 +19,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Attempts, ProgressFigures};
 
+use super::problems::Diagnosis;
+
 /// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
 /// of the workers' database.
 const PATIENCE_MS: u64 = 30_000;
@@ -260,7 +262,8 @@ impl RatesAndTimers {
                 .then(|| (1_000.0 * counts.waiting as f64 / good_per_s) as u64),
             ..Progress::default()
         };
-        let harms = self.harms(facts, &progress, now).into_iter();
+        let diagnosis = self.diagnose(facts, &progress, now);
+        let harms = diagnosis.harms(facts.is_paused);
         (progress.dismissed, progress.harms) = harms.partition(|harm| facts.dismissed.contains(harm));
         if facts.in_paused_lanes > 0 {
             progress.held_by = progress
@@ -368,8 +371,8 @@ impl RatesAndTimers {
             .unwrap_or_default()
     }
 
-    /// Returns the group's harms, the worst first. Leaves out a harm that is only the consequence of another harm.
-    fn harms(&self, facts: &GroupSample, progress: &Progress, now: Instant) -> Vec<Harm> {
+    /// Finds what is wrong with the group. Leaves out a problem that is only the consequence of another problem.
+    fn diagnose(&self, facts: &GroupSample, progress: &Progress, now: Instant) -> Diagnosis {
         let (counts, streak) = (&progress.counts, self.streak());
         let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
         let has_no_worker = can_start(facts)
@@ -417,26 +420,18 @@ impl RatesAndTimers {
             && ms(self.waiting_since, now).min(read_age_ms.unwrap_or(u64::MAX)) >= long_ms
             && progress.left_ms.is_none_or(|left_ms| left_ms >= LONG_MS);
         let is_poisoned = !(fails || times_out || is_unreliable) && progress.most_failures >= MANY_FAILURES;
-        let works = !facts.is_paused;
-        let harms = [
-            (Harm::Lost, counts.lost > 0),
-            (
-                Harm::Failing,
-                works && fails && progress.failing_ms >= PATIENCE_MS,
-            ),
-            (Harm::Hung, works && hangs),
-            (Harm::NoWorker, works && has_no_worker),
-            (Harm::Parked, is_parked),
-            (Harm::Unreliable, works && is_unreliable),
-            (Harm::Poison, works && is_poisoned),
-            (Harm::Stalled, works && stands),
-            (Harm::Behind, works && is_behind),
-            (Harm::Dead, counts.dead > facts.parked_keys),
-        ];
-        harms
-            .into_iter()
-            .filter_map(|(harm, is_so)| is_so.then_some(harm))
-            .collect()
+        Diagnosis {
+            lost: counts.lost,
+            dead: counts.dead,
+            parked_keys: facts.parked_keys,
+            is_failing: fails && progress.failing_ms >= PATIENCE_MS,
+            hangs,
+            has_no_worker,
+            is_unreliable,
+            is_poisoned,
+            is_stalled: stands,
+            is_behind,
+        }
     }
 }
 

@@ -4,76 +4,29 @@
 //! *rounds*, and records when each problem (*trouble*) began. The metrics name the groups whose trouble has lasted
 //! longest. These groups are the first to reach an alert's duration, so no alert is missed.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use tokio::time::Instant;
 use wiber_protocol::{
     group_report::{GroupSummary, MAX_REPORTED_GROUPS},
     line::GroupLine,
-    progress::Progress,
+    progress::{Harm, Progress},
 };
 use wiber_state::Attempts;
 
+use super::problems::{Comparison, PROBLEMS, Trigger};
 use super::progress::{GroupSample, RatesAndTimers, open};
 
 /// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
-/// How long a group is reported with the trouble `DeadLetters` after a new dead letter.
-const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
-/// A group is in trouble for this long after it has lost a job, so that a loss in the night is still shown in the morning.
-const AFTER_LOSS: Duration = Duration::from_hours(24);
-/// The threshold of the alert `WiberGroupLag`.
-const HIGH_LAG: u64 = 10_000;
-
-/// Why a group may need an operator's attention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
-    /// The group has recently produced a dead letter. The start time shown for this trouble is that of the latest dead
-    /// letter.
-    DeadLetters,
-    ParkedKeys,
-    /// Records wait, and the group has no member that can take them.
-    NoMember,
-    /// The group makes no progress: it has a backlog, its oldest unfinished record stays the same, and its lag does not
-    /// fall.
-    Stuck,
-    Lag,
-    /// Records were recently deleted before the group had finished them. The start time shown for this trouble is that
-    /// of the latest loss.
-    LostJobs,
-    /// Records are waiting while the group is paused. Reported instead of `NoMember`, `Stuck` and `Lag`.
-    Paused,
-}
-
-impl Trouble {
-    const ALL: [Self; 7] = [
-        Self::DeadLetters,
-        Self::ParkedKeys,
-        Self::NoMember,
-        Self::Stuck,
-        Self::Lag,
-        Self::LostJobs,
-        Self::Paused,
-    ];
-
-    /// Returns the trouble's name, as used in metric labels.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::DeadLetters => "dead_letters",
-            Self::ParkedKeys => "parked_keys",
-            Self::NoMember => "no_member",
-            Self::Stuck => "stuck",
-            Self::Lag => "lag",
-            Self::LostJobs => "lost_jobs",
-            Self::Paused => "paused",
-        }
-    }
-}
+/// The row of lost jobs in [`PROBLEMS`].
+const LOST: usize = Harm::Lost as usize;
 
 /// The groups with one kind of trouble.
 #[derive(Debug)]
 pub struct Troubled {
-    pub trouble: Trouble,
+    /// The value of the metrics' label `trouble`.
+    pub label: &'static str,
     pub count: usize,
     /// Up to [`MAX_NAMED`] of the affected groups, each with the time at which its trouble began.
     pub named: Vec<(Instant, GroupLine)>,
@@ -135,8 +88,8 @@ struct Seen {
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
-    /// When each trouble began, in the order of [`Trouble::ALL`]. `None` if the group does not have that trouble.
-    since: [Option<Instant>; Trouble::ALL.len()],
+    /// When each trouble began, in the order of [`PROBLEMS`]. `None` if the group does not have that trouble.
+    since: [Option<Instant>; PROBLEMS.len()],
 }
 
 /// Detects troubles by comparing each group's current sample with its sample from the previous round.
@@ -173,7 +126,7 @@ impl Watch {
     pub(crate) fn next(&mut self, samples: &[Sample], now: Instant) -> Findings {
         let (earlier, last_round) = (std::mem::take(&mut self.earlier), self.last_round.replace(now));
         let (mut busy, mut is_moving) = (Vec::new(), false);
-        let (mut seen, mut found) = (BTreeMap::new(), Trouble::ALL.map(|_| Vec::new()));
+        let (mut seen, mut found) = (BTreeMap::new(), PROBLEMS.map(|_| Vec::new()));
         for sample in samples {
             let key = (sample.line.topic.clone(), sample.line.group.clone());
             let (before, mut pace) = if let Some(all) = &self.seen {
@@ -223,18 +176,19 @@ impl Watch {
         let by_name = busy
             .into_iter()
             .map(|(of, progress)| ((of.line.topic.clone(), of.line.group.clone()), progress));
-        let troubled = Trouble::ALL.into_iter().zip(found).map(|(trouble, mut groups)| {
-            if matches!(trouble, Trouble::DeadLetters | Trouble::LostJobs) {
+        let troubled = PROBLEMS.iter().zip(found).filter_map(|(problem, mut groups)| {
+            let (label, trigger) = problem.alert?;
+            if matches!(trigger, Trigger::After(..)) {
                 groups.sort_by_key(|(since, _)| Reverse(*since));
             } else {
                 groups.sort_by_key(|(since, _)| *since);
             }
             let named = groups.iter().take(MAX_NAMED);
-            Troubled {
-                trouble,
+            Some(Troubled {
+                label,
                 count: groups.len(),
                 named: named.map(|&(since, line)| (since, line.clone())).collect(),
-            }
+            })
         });
         Findings {
             troubles: troubled.collect(),
@@ -265,29 +219,27 @@ impl Seen {
             Some(more) => (more, self.newly_lost),
             None => (sample.facts.counts.lost, 0),
         };
-        let since = Trouble::ALL.map(|trouble| {
-            let before = self.since[trouble as usize];
-            let lasts = match trouble {
-                Trouble::DeadLetters if line.dead_letters > self.dead_letters => return Some(now),
-                Trouble::DeadLetters => before.is_some_and(|last| now - last < AFTER_DEAD_LETTER),
-                Trouble::ParkedKeys => sample.facts.parked_keys > 0,
-                Trouble::LostJobs if more_lost > 0 => return Some(now),
-                Trouble::LostJobs => were_lost > 0 && before.is_some_and(|last| now - last < AFTER_LOSS),
-                Trouble::Paused => sample.facts.is_paused && lag > 0,
-                Trouble::NoMember | Trouble::Stuck | Trouble::Lag if sample.facts.is_paused => false,
-                Trouble::NoMember => has_no_member,
-                Trouble::Stuck => stands && !has_no_member && sample.facts.parked_keys == 0,
-                Trouble::Lag => lag > HIGH_LAG,
-            };
-            lasts.then(|| before.unwrap_or(now))
-        });
+        let comparison = Comparison {
+            new_losses: more_lost,
+            new_dead_letters: line.dead_letters.saturating_sub(self.dead_letters),
+            parked_keys: sample.facts.parked_keys,
+            lag,
+            is_paused: sample.facts.is_paused,
+            has_no_member,
+            stands_still: stands,
+        };
+        let mut since = self.since;
+        since[LOST].take_if(|_| were_lost == 0);
+        for (problem, since) in PROBLEMS.iter().zip(&mut since) {
+            *since = problem.since(&comparison, *since, now);
+        }
         Self {
             dead_letters: line.dead_letters,
             next_offset: line.next_offset,
             lag,
             good_runs,
             lost: sample.facts.counts.lost,
-            newly_lost: since[Trouble::LostJobs as usize].map_or(0, |_| were_lost + more_lost),
+            newly_lost: since[LOST].map_or(0, |_| were_lost + more_lost),
             since,
         }
     }

@@ -152,19 +152,19 @@ pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[
         "Number of consumer groups and NATS consumers with this trouble (leader only).",
     );
     for troubled in troubles {
-        page.sample(name, &[("trouble", troubled.trouble.name())], troubled.count);
+        page.sample(name, &[("trouble", troubled.label)], troubled.count);
     }
     let name = "wiber_group_trouble_seconds";
     page.gauge(
         name,
         "How long a group has had a trouble, or the time since its last dead letter or lost job. For 50 groups each (leader only).",
     );
-    for Troubled { trouble, named, .. } in troubles {
+    for Troubled { label, named, .. } in troubles {
         for (since, line) in named {
             let labels = [
                 ("topic", line.topic.as_str()),
                 ("group", &line.group),
-                ("trouble", trouble.name()),
+                ("trouble", *label),
             ];
             page.sample(name, &labels, since.elapsed().as_secs());
         }

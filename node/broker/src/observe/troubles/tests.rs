@@ -1,4 +1,7 @@
+use std::time::Duration;
+
 use super::*;
+use crate::observe::problems::HIGH_LAG;
 
 fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
     let mut line = GroupLine {
@@ -15,8 +18,12 @@ fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
     }
 }
 
-fn names(found: &Findings, trouble: Trouble) -> Vec<&str> {
-    let named = found.troubles[trouble as usize].named.iter();
+fn troubled<'a>(found: &'a Findings, label: &str) -> &'a Troubled {
+    found.troubles.iter().find(|of| of.label == label).unwrap()
+}
+
+fn names<'a>(found: &'a Findings, label: &str) -> Vec<&'a str> {
+    let named = troubled(found, label).named.iter();
     named.map(|(_, line)| line.group.as_str()).collect()
 }
 
@@ -25,10 +32,10 @@ fn only_a_new_dead_letter_is_trouble_and_only_for_a_while() {
     let (mut watch, start) = (Watch::default(), Instant::now());
     let [old, new] = ["old", "new"].map(|name| sample(name, |line| line.dead_letters = 1));
     let found = watch.next(std::slice::from_ref(&old), start);
-    assert_eq!(names(&found, Trouble::DeadLetters), [""; 0]);
+    assert_eq!(names(&found, "dead_letters"), [""; 0]);
     for (minutes, expected) in [(1, &["new"][..]), (10, &["new"]), (11, &[])] {
         let found = watch.next(&[old.clone(), new.clone()], start + Duration::from_mins(minutes));
-        assert_eq!(names(&found, Trouble::DeadLetters), expected);
+        assert_eq!(names(&found, "dead_letters"), expected);
     }
 }
 
@@ -40,7 +47,7 @@ fn a_dead_letter_between_the_start_and_the_first_round_is_new() {
         sample
     });
     let found = Watch::new(Losses::new(), 1_000).next(&samples, Instant::now());
-    assert_eq!(names(&found, Trouble::DeadLetters), ["new"]);
+    assert_eq!(names(&found, "dead_letters"), ["new"]);
 }
 
 #[test]
@@ -63,7 +70,7 @@ fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
             newly_lost,
             "{hours}"
         );
-        assert_eq!(names(&found, Trouble::LostJobs).is_empty(), newly_lost == 0);
+        assert_eq!(names(&found, "lost_jobs").is_empty(), newly_lost == 0);
     }
 }
 
@@ -77,12 +84,9 @@ fn the_longest_trouble_stays_named_among_many_worse_ones() {
         &others.chain([first]).collect::<Vec<_>>(),
         start + Duration::from_secs(1),
     );
-    let lagging = &found.troubles[Trouble::Lag as usize];
+    let lagging = troubled(&found, "lag");
     assert_eq!((lagging.count, lagging.named.len()), (501, MAX_NAMED));
-    assert_eq!(
-        (lagging.named[0].0, names(&found, Trouble::Lag)[0]),
-        (start, "first")
-    );
+    assert_eq!((lagging.named[0].0, names(&found, "lag")[0]), (start, "first"));
 }
 
 #[test]
@@ -107,7 +111,7 @@ fn sleepers_are_no_trouble_and_hide_none() {
     watch.next(&round(0), Instant::now());
     let found = watch.next(&round(1), Instant::now());
     assert_eq!(
-        [Trouble::Stuck, Trouble::NoMember, Trouble::Lag].map(|trouble| names(&found, trouble).concat()),
+        ["stuck", "no_member", "lag"].map(|trouble| names(&found, trouble).concat()),
         ["stuck", "alone", ""]
     );
     assert!(!found.is_moving);
@@ -145,13 +149,7 @@ fn a_group_is_stuck_only_if_records_wait_and_nothing_moves() {
     watch.next(&round(0), Instant::now());
     let found = watch.next(&round(1), Instant::now());
     assert_eq!(
-        [
-            Trouble::Stuck,
-            Trouble::NoMember,
-            Trouble::ParkedKeys,
-            Trouble::Paused
-        ]
-        .map(|trouble| names(&found, trouble)),
+        ["stuck", "no_member", "parked_keys", "paused"].map(|trouble| names(&found, trouble)),
         [["stuck"], ["alone"], ["parked"], ["paused"]]
     );
 }
