@@ -11,13 +11,15 @@ mod operation;
 mod reference;
 mod routes;
 pub(crate) mod schemas;
+mod section;
 mod security;
 mod serve;
 
 pub(crate) use self::{
     functions::Function,
     operation::{Describe, Operation, Route},
-    routes::{Routes, Section},
+    routes::Routes,
+    section::Section,
     security::Security,
     serve::with_description,
 };

@@ -47,7 +47,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .details("The gateway keeps it for the 100 groups that are worst off or busiest, and for those whose page is open.")
         .for_operate("POST /api/groups/{topic}/{group}/matching", handle)
         .summary("handle_matching_jobs", "Run, cancel, redrive or count the jobs that match")
-        .listed_under(Section::Other)
+        .other_way_of("POST /api/queues/{queue}/jobs/retry")
         .details("Repeat the request with `after` until `next_after` is `null`.")
         .errors(&[409, 504])
         .for_operate("POST /api/groups/{topic}/{group}/pause", pause)

@@ -7,7 +7,11 @@ use wiber_client::{
     Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, QUEUE_GROUP, ReadFrom,
     SubscribeStart, WorkError, WorkRefusal,
 };
-use wiber_protocol::{group_report::nats_consumer, jobs::queue_defaults, settings::Retention};
+use wiber_protocol::{
+    group_report::nats_consumer,
+    jobs::{QUEUE_GROUP, REPLAY_WARNING, queue_defaults},
+    settings::Retention,
+};
 
 use super::{body::JsonBody, clients::change_consumer};
 use crate::{
@@ -25,7 +29,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[504, 507])
         .for_operate("PATCH /api/groups/{topic}/{group}", patch)
         .summary("set_group", "Create or change a group")
-        .listed_under(Section::Other)
+        .other_way_of("PUT /api/groups/{topic}/{group}")
         .details("Like `PUT`. With nothing but `paused`, it creates no group.")
         .errors(&[504, 507])
         .for_operate("DELETE /api/groups/{topic}/{group}", delete)
@@ -62,6 +66,9 @@ pub(super) struct Changed {
     /// After a finish, the stored results in the order of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) messages: Option<Vec<StoredResult>>,
+    /// After a seek in a queue, what no longer holds for the jobs that run again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 impl Changed {
@@ -77,6 +84,7 @@ impl Changed {
             offset,
             ack_timeout_ms: None,
             messages: None,
+            warning: None,
         })
     }
 }
@@ -243,7 +251,9 @@ async fn seek(
         }
         _ => return Err(ApiError::invalid("`next_offset` and `since` exclude each other.")),
     };
-    Ok(Changed::new(names, "moved", Some(next_offset)))
+    let mut moved = Changed::new(names, "moved", Some(next_offset));
+    moved.warning = (moved.group == QUEUE_GROUP).then_some(REPLAY_WARNING);
+    Ok(moved)
 }
 
 #[derive(JsonSchema)]

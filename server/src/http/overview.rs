@@ -109,7 +109,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .summary("get_life", "Tell what the groups did with a message")
         .for_publish("POST /api/topics/{topic}/republish", dead_letters::republish)
         .summary("republish_dead_letter", "Publish a dead letter again")
-        .listed_under(Section::Other)
+        .other_way_of("POST /api/queues/{queue}/jobs/{id}/retry")
         .details(
             "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
                      own headers, or with `text` as its body. Repeating the request within ten minutes stores nothing.",

@@ -22,7 +22,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Messages)
         .for_publish("POST /api/topics/{topic}/result", publish)
         .summary("publish_for_result", "Publish a job and wait for its result")
-        .listed_under(Section::Other)
+        .other_way_of("POST /api/queues/{queue}/jobs")
         .details(
             "The body is the job. Its result is kept for an hour, or for the job's header `result-ttl-ms`. \
              An error after the publish has the job's `id` and `offset`.",
@@ -30,7 +30,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[404, 409, 504, 507])
         .for_publish("GET /api/topics/{topic}/result/{message_id}", wait)
         .summary("await_result", "Wait for the result of a job")
-        .listed_under(Section::Other)
+        .other_way_of("GET /api/queues/{queue}/jobs/{id}")
         .details("Answers at once if the result is stored. The job must have the header `result-ttl-ms`.")
         .errors(&[404, 409, 504])
 }

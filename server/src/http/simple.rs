@@ -26,7 +26,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str()))
         .for_publish("GET /api/history/{convo}", history_page::<true>)
         .summary("read_history", "Read a conversation")
-        .listed_under(Section::Other)
+        .other_way_of("GET /api/topics/{topic}/records")
         .details("Without a majority, returns what one node has.")
         .for_operate("POST /cluster/node/{id}/kill", kill)
         .summary("kill_node", "Kill a node")

@@ -43,7 +43,8 @@ pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
         "info": {"title": "Wiber", "version": env!("CARGO_PKG_VERSION"), "description": INTRODUCTION},
         // Without a host, the URL is also right behind a proxy or a forwarded port.
         "servers": [{"url": if security.prefix.is_empty() { "/" } else { security.prefix }}],
-        "tags": Section::ALL.map(|section| json!({"name": section.title(), "description": section.purpose()})),
+        "tags": Section::ALL.into_iter().filter_map(Section::tag_object).collect::<Vec<_>>(),
+        "x-sections": Section::ALL.map(|section| json!({"name": section.title(), "description": section.purpose()})),
         "paths": paths,
         "components": {"schemas": named, "securitySchemes": security.schemes()},
     });

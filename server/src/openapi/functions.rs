@@ -27,6 +27,7 @@ impl<S> Routes<S> {
                 path: format!("/api/fn/{name}"),
                 rest: Some((route.method.clone(), route.path.clone())),
                 id: format!("fn_{name}"),
+                tag: Section::Functions.tag(),
                 section: Section::Functions,
                 ..route.clone()
             };

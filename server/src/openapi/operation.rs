@@ -43,10 +43,13 @@ impl<'a> Operation<'a> {
                 .map(|name| schemas::path_variable(path, name, generator))
                 .collect(),
             generator,
-            json: json!({"operationId": route.id, "tags": [route.section.title()], "summary": route.summary}),
+            json: json!({"operationId": route.id, "tags": [route.tag], "x-section": route.section.title(), "summary": route.summary}),
         };
         if let Some((method, path)) = rest {
             operation.json["description"] = format!("Does what `{method} {path}` does.").into();
+        } else if let Some(usual) = route.usual {
+            let text = format!("The usual way is `{usual}`. {}", route.details);
+            operation.json["description"] = text.trim_end().into();
         } else if !route.details.is_empty() {
             operation.json["description"] = route.details.into();
         }
@@ -227,7 +230,11 @@ pub(crate) struct Route {
     pub(super) function: Option<String>,
     /// The name of the function in generated clients.
     pub(super) id: String,
+    /// The module of that function.
+    pub(super) tag: &'static str,
     pub(super) section: Section,
+    /// For a route under "Other ways", the request that most programs use instead.
+    pub(super) usual: Option<&'static str>,
     pub(super) summary: &'static str,
     pub(super) details: &'static str,
     pub(super) errors: &'static [u16],

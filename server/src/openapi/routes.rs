@@ -8,84 +8,7 @@ use axum::{
 use schemars::JsonSchema;
 use wiber_api::role::UserRole;
 
-use super::{Describe, Operation, operation::Route};
-
-/// A section of the reference. OpenAPI calls it a tag.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Section {
-    Simple,
-    Messages,
-    Topics,
-    Queues,
-    Groups,
-    Sockets,
-    Cluster,
-    Functions,
-    Gateway,
-    Login,
-    Other,
-    Dashboard,
-}
-
-impl Section {
-    pub(super) const ALL: [Self; 12] = [
-        Self::Simple,
-        Self::Messages,
-        Self::Topics,
-        Self::Queues,
-        Self::Groups,
-        Self::Sockets,
-        Self::Cluster,
-        Self::Functions,
-        Self::Gateway,
-        Self::Login,
-        Self::Other,
-        Self::Dashboard,
-    ];
-
-    pub(super) fn title(self) -> &'static str {
-        match self {
-            Self::Simple => "Simple forms",
-            Self::Messages => "Messages",
-            Self::Topics => "Topics",
-            Self::Queues => "Queues",
-            Self::Groups => "Consumer groups",
-            Self::Sockets => "WebSockets",
-            Self::Cluster => "Cluster",
-            Self::Functions => "Server functions",
-            Self::Gateway => "Gateway",
-            Self::Login => "Login",
-            Self::Other => "Other ways",
-            Self::Dashboard => "Dashboard",
-        }
-    }
-
-    /// Says when to use the section's routes.
-    pub(super) fn purpose(self) -> &'static str {
-        match self {
-            Self::Simple => {
-                "The simple way to start a cluster, send and follow lines of text, and kill a node."
-            }
-            Self::Messages => "Publish, read and follow messages with keys, headers or binary bodies.",
-            Self::Topics => "List, configure and delete topics.",
-            Self::Queues => {
-                "Add, find, retry and cancel jobs by their ids. Workers, pauses and lanes use the routes of the queue's consumer group, `workers`."
-            }
-            Self::Groups => "Share the records of a topic, or the jobs of a queue, among workers.",
-            Self::Sockets => "Follow messages and the cluster as they change.",
-            Self::Cluster => "Inspect and control the nodes.",
-            Self::Functions => {
-                "The same operations, for callers that send all arguments in the body of a `POST`."
-            }
-            Self::Gateway => "Monitor the gateway itself.",
-            Self::Login => "Log a browser in and out.",
-            Self::Other => {
-                "These routes overlap with those above, and stay supported. You need the ones about jobs only for a consumer group that is not a queue."
-            }
-            Self::Dashboard => "The dashboard's own pages and requests.",
-        }
-    }
-}
+use super::{Describe, Operation, Section, operation::Route};
 
 /// Routes with their descriptions. `S` is the state that the handlers need.
 ///
@@ -145,7 +68,9 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
             rest: None,
             function: None,
             id: String::new(),
+            tag: self.section.tag(),
             section: self.section,
+            usual: None,
             summary: "",
             details: "",
             errors: &[],
@@ -174,10 +99,16 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Moves only this route into another section. Its server function stays.
+    /// Moves only this route into another section. Its tag and its server function stay.
     pub(crate) fn listed_under(mut self, section: Section) -> Self {
         self.last().section = section;
         self
+    }
+
+    /// Lists this route under "Other ways", and refers its readers to the request `usual`.
+    pub(crate) fn other_way_of(mut self, usual: &'static str) -> Self {
+        self.last().usual = Some(usual);
+        self.listed_under(Section::Other)
     }
 
     pub(crate) fn details(mut self, details: &'static str) -> Self {

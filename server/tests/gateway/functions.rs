@@ -51,8 +51,8 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
         for (method, operation) in methods.as_object().unwrap() {
             let is_wanted = matches!(
                 operation["tags"][0].as_str(),
-                Some("Messages" | "Topics" | "Queues" | "Consumer groups" | "Cluster" | "Other ways")
-            ) || path == "/cluster/nodes";
+                Some("Messages" | "Topics" | "Consumer groups" | "Cluster")
+            );
             let is_download = path.ends_with("/file") || path.ends_with("/export");
             if !is_wanted
                 || is_download
@@ -60,7 +60,7 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
                     .as_str()
                     .unwrap()
                     .starts_with("get_job_with_id_")
-                || ["/api/fn/", "/api/events/", "/api/history/"]
+                || ["/api/fn/", "/api/events/", "/cluster/start"]
                     .iter()
                     .any(|start| path.starts_with(start))
             {

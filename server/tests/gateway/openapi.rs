@@ -176,3 +176,30 @@ fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
         );
     }
 }
+
+/// A generated client has a module for each tag, and a function for each id. `reach/roles.rs` calls every described route.
+#[test]
+fn every_released_route_keeps_its_id_and_its_tag() {
+    let document = Home::new(1).get("/api/openapi.json").json();
+    for line in include_str!("released_routes.txt").lines() {
+        let [method, path, id, tag] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        let operation = &document["paths"][path][method.to_lowercase()];
+        assert_eq!(operation["operationId"], id, "{line}");
+        assert_eq!(operation["tags"], serde_json::json!([tag]), "{line}");
+        if operation["x-section"] == "Other ways" {
+            let usual = operation["description"]
+                .as_str()
+                .unwrap()
+                .split('`')
+                .nth(1)
+                .unwrap();
+            let (method, path) = usual.split_once(' ').unwrap();
+            assert!(
+                document["paths"][path][method.to_lowercase()].is_object(),
+                "{usual}"
+            );
+        }
+    }
+}

@@ -23,6 +23,7 @@ mod money;
 mod outside;
 mod people;
 mod queues;
+mod released;
 mod restore;
 mod results;
 mod retention;
