@@ -37,7 +37,7 @@ use crate::{
 
 const PAGE_JOBS: usize = 10;
 
-/// Returns the link to a list that begins behind a position.
+/// Returns the link to a list that begins behind a position. A queue's list always begins with the newest job.
 pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     let pairs = [
         ("kind", &filter.kind),
@@ -52,7 +52,7 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     format!(
         "{page}?state={}{query}{}",
         filter.state.word(),
-        text_if(after > 0, format!("&after={after}"))
+        text_if(after > 0 && !group.has_records(), format!("&after={after}"))
     )
 }
 

@@ -91,12 +91,12 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
         let has_ids = group.has_records();
         group.read(|_, group| {
             let rows = group.parked.iter().map(|parked| {
-                let later = format!(
-                    "{}?key={}&from={}",
-                    pages::topic(&group.summary.topic),
-                    encoded(&parked.key),
-                    parked.offset
-                );
+                let (topic, key) = (&group.summary.topic, encoded(&parked.key));
+                let later = if has_ids {
+                    format!("{}?state=waiting&key={key}", pages::queue(topic))
+                } else {
+                    format!("{}?key={key}&from={}", pages::topic(topic), parked.offset)
+                };
                 let cells = vec![
                     Markup::of(&parked.key),
                     anchor(
@@ -121,7 +121,10 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
     });
     let act = Callback::new(move |(_, key): (String, String)| {
         if let Some(offset) = key.split(' ').find_map(|offset| offset.parse().ok()) {
-            actions.request(redrive(offset));
+            actions.request(Request {
+                verb: verbs(JobState::Dead, group.is_queue())[0],
+                ..redrive(offset)
+            });
         }
     });
     let hint = "The later jobs of these keys wait until the dead job runs again or is dropped.";

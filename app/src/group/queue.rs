@@ -28,11 +28,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    ui::{
-        parts::{parameter, text_if},
-        sheet::anchor,
-        values::exact_span,
-    },
+    ui::{parts::text_if, sheet::anchor, values::exact_span},
 };
 
 /// What the parts of a queue's board share.
@@ -109,7 +105,7 @@ fn difference(of: &Difference) -> Markup {
     markup!("<p><code>{}</code> is <b>{now}</b>, but the code declares {code}.</p>", in_ms.unwrap_or(&of.setting); now, code)
 }
 
-/// Leads to the job that the headline names by its offset.
+/// Leads to the job that the headline names.
 fn named_job(group: &GroupReport) -> Option<Markup> {
     let of = group.summary.progress();
     let (offset, words) = match of.harms.first()? {
@@ -164,16 +160,16 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
         counts,
         address,
     };
-    let lane = memo(move || parameter(&search.read(), "lane"));
     let tabs = JobStatus::ALL.iter().map(|&state| {
         let href = memo(move || {
-            let name = address.read().name.clone();
-            let keeps_lane = state.state().is_some() && !lane.read().is_empty();
+            let Address { name, key, lane, .. } = address.get();
             board.href(&Address {
                 state: Some(state),
                 name,
+                key,
+                lane,
                 ..Address::default()
-            }) + &text_if(keeps_lane, format!("&lane={}", encoded(&lane.read())))
+            })
         });
         tab(
             state,
@@ -182,18 +178,9 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             memo(move || address.read().state == Some(state)),
         )
     });
-    // Only the group's list knows lanes and kinds of errors.
-    let is_of_group = memo(move || !lane.read().is_empty() || !parameter(&search.read(), "kind").is_empty());
-    let list = move || {
-        if is_of_group.get() {
-            untrack(|| jobs::list(group, jobs::filter(group), actions))
-        } else {
-            untrack(|| list::list(board))
-        }
-    };
     [
         vec![notes(group, queue), bar(tabs.collect())].into_any(),
-        list.into_any(),
+        list::list(board),
     ]
 }
 

@@ -314,6 +314,10 @@ pub struct JobFilter {
     pub state: Option<JobStatus>,
     pub name: Option<String>,
     pub key: Option<String>,
+    /// The job is in this lane.
+    pub lane: Option<String>,
+    /// The job is retrying or dead, and its error is of this kind. The gateway's count of errors names the kinds.
+    pub kind: Option<String>,
     /// The job has exactly this unique name. Jobs that have ended match only if `state` asks for them.
     pub unique: Option<String>,
     /// The job's id, name, key, data, result or an error contains this text, in any case of ASCII letters.

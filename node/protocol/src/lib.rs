@@ -11,6 +11,7 @@ pub mod codec;
 pub mod config;
 pub mod denial;
 pub mod entry;
+pub mod error_kinds;
 pub mod event;
 pub mod group_events;
 pub mod group_op;

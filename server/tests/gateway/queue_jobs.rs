@@ -403,3 +403,60 @@ fn a_job_gets_the_trace_of_its_request_unless_it_has_its_own() {
         json!(["own", null])
     );
 }
+
+#[test]
+fn a_lane_and_each_counted_kind_of_error_select_their_jobs_newest_first() {
+    let home = real_node("");
+    let settings = r#"{"lanes":1,"backoff_ms":[3600000]}"#;
+    call(&home, "PUT /api/queues/q", settings, 200);
+    let long = format!("TypeError: x is null\n{}", "    at run (/a.js:1:2)\n".repeat(200));
+    let answers = [
+        ("nack", json!({"error": "timeout for order 1"})),
+        ("reject", json!({"error": "timeout for order 2"})),
+        ("nack", json!({"error": long})),
+        ("reject", json!({"error": long})),
+        ("reject", json!({"error": "declined", "error_kind": "CardError"})),
+        ("nack", json!({})),
+        ("reject", json!({})),
+        ("reject", json!({"error": " "})),
+        ("defer", json!({"delay_ms": 3_600_000})),
+    ];
+    for (at, (verb, answer)) in answers.into_iter().enumerate() {
+        let key = format!("{}.{at}", if at < 2 { "a" } else { "ab" });
+        post(&home, "", &json!({"id": format!("j{at}"), "key": key}), 200);
+        attempt(&home, None, verb, answer);
+    }
+    call(&home, "PUT /api/queues/q", r#"{"ack_timeout_ms":100}"#, 200);
+    post(&home, "", &json!({"id": "silent", "max_deliveries": 1}), 200);
+    call(
+        &home,
+        "POST /api/groups/q/workers/pull",
+        r#"{"wait_ms":20000}"#,
+        200,
+    );
+    post(
+        &home,
+        "",
+        &json!({"id": "later", "key": "a.9", "delay_ms": 3_600_000}),
+        200,
+    );
+    let found = |query: &str| each(&get(&home, &format!("?{query}"), 200)["jobs"], "id");
+    wait_for("five dead jobs and the silent one", TIMEOUT, || {
+        found("state=dead").get(5).cloned()
+    });
+    assert_eq!(found("lane=a"), json!(["later", "j1", "j0"]));
+    assert_eq!(found("lane=(none)"), json!(["silent"]));
+    let errors = wait_for("the count of errors", TIMEOUT, || {
+        Some(call(&home, "GET /api/groups/q/workers/errors", "", 200)).filter(|of| of["counted"] == 10)
+    });
+    for of in errors["kinds"].as_array().unwrap() {
+        for state in ["retrying", "dead"] {
+            let ids = found(&format!("state={state}&kind={}", of["kind"].as_str().unwrap()));
+            assert_eq!(of[state], ids.as_array().unwrap().len(), "{state} {of}");
+        }
+    }
+    // Gateway and nodes of different builds must agree on this name of "timeout for order #".
+    let timeouts = json!({"kind": "30365104dce43899", "find": "order 2"});
+    assert_eq!(post(&home, "/cancel", &timeouts, 200)["count"], 1, "{errors}");
+    assert_eq!(post(&home, "/cancel", &json!({"lane": "a"}), 200)["count"], 2);
+}

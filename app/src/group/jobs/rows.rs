@@ -79,16 +79,9 @@ pub(super) fn row(
         .iter()
         .filter(|verb| may_operate && !(job.sleeping && **verb == "run"))
         .map(|verb| label(verb));
-    let offered =
-        offered.chain((may_publish && !of.has_records() && job.dead_offset.is_some()).then_some("edit"));
+    let offered = offered.chain((may_publish && job.dead_offset.is_some()).then_some("edit"));
     let cells = vec![
-        anchor(
-            &of.job_href(job.offset),
-            &job.id
-                .clone()
-                .filter(|_| of.has_records())
-                .unwrap_or_else(|| grouped(job.offset)),
-        ),
+        anchor(&of.job_href(job.offset), &grouped(job.offset)),
         job.key
             .iter()
             .map(|key| markup!(r#"<bdi title="{key}">{key}</bdi>"#; key))

@@ -11,6 +11,10 @@ pub(super) struct Address {
     /// `None` stands for all states.
     pub state: Option<JobStatus>,
     pub name: String,
+    pub key: String,
+    pub lane: String,
+    /// A kind of error.
+    pub kind: String,
     pub find: String,
     /// Where the page begins.
     pub next: String,
@@ -19,7 +23,8 @@ pub(super) struct Address {
 impl Address {
     /// An empty query selects the `usual` state.
     pub(super) fn parse(query: &str, usual: Option<JobStatus>) -> Self {
-        let [state, name, find, next] = ["state", "name", "find", "next"].map(|key| parameter(query, key));
+        let [state, name, key, lane, kind, find, next] =
+            ["state", "name", "key", "lane", "kind", "find", "next"].map(|key| parameter(query, key));
         Self {
             state: if query.is_empty() {
                 usual
@@ -27,6 +32,9 @@ impl Address {
                 JobStatus::named(&state)
             },
             name,
+            key,
+            lane,
+            kind,
             find,
             next,
         }
@@ -50,6 +58,9 @@ impl Address {
         let pairs = [
             ("state", state),
             ("name", &self.name),
+            ("key", &self.key),
+            ("lane", &self.lane),
+            ("kind", &self.kind),
             ("find", &self.find),
             ("next", &self.next),
         ];
@@ -68,12 +79,21 @@ impl Address {
     }
 
     pub(super) fn is_filtered(&self) -> bool {
-        !self.name.is_empty() || !self.find.is_empty()
+        !self.conditions().is_empty()
     }
 
     /// Returns the conditions besides the state, as words that follow "jobs".
     pub(super) fn conditions(&self) -> String {
         text_if(!self.name.is_empty(), format!(" named {}", isolated(&self.name)))
+            + &text_if(
+                !self.key.is_empty(),
+                format!(" with the key {}", isolated(&self.key)),
+            )
+            + &text_if(
+                !self.lane.is_empty(),
+                format!(" of the lane {}", isolated(&self.lane)),
+            )
+            + &text_if(!self.kind.is_empty(), " with the chosen kind of error")
             + &text_if(
                 !self.find.is_empty(),
                 format!(" that contain “{}”", isolated(&self.find)),

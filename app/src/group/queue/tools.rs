@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_navigate;
-use wiber_api::{bidi::isolated, role::UserRole};
+use wiber_api::role::UserRole;
 use wiber_protocol::{job::JobStatus, jobs::JobState};
 
 use super::{Address, Board, api_path};
@@ -65,14 +65,18 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
     // The buttons must not seem to mean a text that is only typed.
     let is_applied = move || typed.read().trim() == address.read().find.trim();
     let remark = memo(move || {
-        let Address { state, name, .. } = address.get();
+        // The field shows the search text.
+        let rest = Address {
+            find: String::new(),
+            ..address.get()
+        };
         text_if(!is_applied(), "Enter searches. ")
             + &text_if(
                 is_applied() && board.is_costly(),
                 "This list does not update by itself; Enter refreshes it. ",
             )
-            + &text_if(state.is_none(), "All states, newest first. ")
-            + &text_if(!name.is_empty(), format!("Named {}.", isolated(&name)))
+            + &text_if(rest.state.is_none(), "All states, newest first. ")
+            + &text_if(rest.is_filtered(), format!("Only jobs{}.", rest.conditions()))
     });
     let unfiltered = text(move || {
         let address = address.get();
@@ -133,6 +137,9 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         <form class="sheet-form small" role="search" on:submit=submit>
             <input type="hidden" name="state" value=text(move || address.read().word().to_owned()) />
             <input type="hidden" name="name" value=text(move || address.get().name) />
+            <input type="hidden" name="key" value=text(move || address.get().key) />
+            <input type="hidden" name="lane" value=text(move || address.get().lane) />
+            <input type="hidden" name="kind" value=text(move || address.get().kind) />
             {parts}
         </form>
     }

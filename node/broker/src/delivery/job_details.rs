@@ -5,12 +5,13 @@
 use std::{collections::BTreeMap, io};
 
 use wiber_protocol::{
+    error_kinds,
     job::{
         AttemptOutcome, DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL,
-        JobRecord, JobStatus, error_cause, text_or_base64,
+        JobRecord, JobStatus, error_cause, error_headline, text_or_base64,
     },
     job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, NOTES_TOPIC, OTHER_CHILDREN},
-    jobs::{HEADER_RESULT_ERROR, RESULTS_PREFIX},
+    jobs::{HEADER_RESULT_ERROR, JobState, ListedJob, RESULTS_PREFIX},
     record::{Origin, Record},
 };
 use wiber_state::{Committed, Due, JobData, JobView, Key, StoredResult};
@@ -107,6 +108,7 @@ impl Replica {
             };
             if let Some(found) = view.letter.and_then(|offset| letters.get(&offset)) {
                 view.details.error = header(&found.record, "dead-error").map(str::to_owned);
+                view.reason = header(&found.record, "dead-reason").map(str::to_owned);
             }
             self.add_facts(&mut view, data.as_ref());
             let result = match view.result {
@@ -237,6 +239,28 @@ impl LoadedJob {
         .filter_map(|(field, text)| Some((field, text?)))
         .chain(self.errors.iter().flatten().map(|note| ("error", &note.body[..])))
         .chain([("id", record.id.as_bytes())])
+    }
+
+    /// Returns the kind of error under which the group's listing counts this job, if it is retrying or dead.
+    pub(super) fn kind_of_error(&self) -> Option<String> {
+        let (record, mut listed) = (&self.view.details, ListedJob::default());
+        listed.state = record
+            .state
+            .state()
+            .filter(|state| matches!(state, JobState::Retrying | JobState::Dead))?;
+        (listed.reason, listed.error) = (self.view.reason.clone(), record.error.clone());
+        if let Some(Some(note)) = self.errors.last() {
+            let kind = header(note, HEADER_ERROR_KIND);
+            listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
+            // The letter of a job with a note was not read. Only a worker's answer stores a note.
+            listed
+                .reason
+                .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {
+                    Some(AttemptOutcome::Failed) => "nack".to_owned(),
+                    _ => "reject".to_owned(),
+                });
+        }
+        Some(error_kinds::kind(&listed))
     }
 
     /// Returns why a done job's result is missing. Returns `None` if the result is present, or if the handler returned

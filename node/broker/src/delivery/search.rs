@@ -43,7 +43,8 @@ impl Replica {
             JobPage::default(),
             filter.position().ok(),
         );
-        let (mut matcher, mut most) = (Matcher::new(filter), limit);
+        let lane_parts = self.state.read().lane_parts(queue);
+        let (mut matcher, mut most) = (Matcher::new(filter, lane_parts), limit);
         while let Some(position) = next.filter(|_| page.jobs.len() < limit && Instant::now() < until) {
             let found;
             // Ask for one extra job, to learn whether another page follows.

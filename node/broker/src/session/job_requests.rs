@@ -256,8 +256,8 @@ impl Session {
             let of_others = self
                 .right_or_ownership(SubjectUse::manage(queue, None), owners_may)
                 .await?;
-            // A text search needs the right to read, because the number of matches reveals what the jobs contain.
-            if filter.find.is_some() {
+            // A search by text or error needs the right to read, because its count reveals what the jobs contain.
+            if filter.find.is_some() || filter.kind.is_some() {
                 self.authorize(SubjectUse::read(queue, None)).await?;
             }
             let replica = self.replica_of_queue(queue).await?;

@@ -27,6 +27,9 @@ pub(super) struct FilterOptions {
     /// Only the jobs with this key
     #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
     key: Option<String>,
+    /// Only the jobs of this lane
+    #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
+    lane: Option<String>,
     /// Only the jobs with exactly this unique name. Those that have ended also need --state
     #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
     unique: Option<String>,
@@ -44,7 +47,7 @@ impl FilterOptions {
         let mut filter = JobFilter::default();
         (filter.state, filter.next) = (self.state, next);
         (filter.name, filter.key, filter.find) = (self.name.clone(), self.key.clone(), self.find.clone());
-        filter.unique.clone_from(&self.unique);
+        (filter.lane, filter.unique) = (self.lane.clone(), self.unique.clone());
         filter.since_ms = self.since.map(|us| u64::try_from(us / 1_000).unwrap_or(0));
         filter.check().map_err(|error| usage(topic::in_words(error)))?;
         Ok(filter)

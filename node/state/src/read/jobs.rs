@@ -40,7 +40,9 @@ pub struct JobView {
     pub result: StoredResult,
     /// One item for each attempt in `details`: the offset of the note that stores the attempt's error.
     pub errors: Vec<Option<u64>>,
-    /// The offset of the job's dead letter, if no error is stored as a note. The letter may contain the tail of the
+    /// Why the last attempt has failed, as [`ListedJob::reason`]. For a dead job, the caller must read it from `letter`.
+    pub reason: Option<String>,
+    /// The offset of the job's dead letter, if the last attempt has no note. The letter may contain the tail of the
     /// last error text.
     pub letter: Option<u64>,
     pub due: Option<Due>,
@@ -367,7 +369,7 @@ impl State {
             .map(|end| (end.clock_ms.saturating_sub(end.date_ms), end.clock_ms));
         let end = end.unwrap_or_default();
         let errors: Vec<_> = card.runs.iter().map(|run| run.error).collect();
-        let has_only_letter = status == JobStatus::Dead && errors.iter().all(Option::is_none);
+        let has_only_letter = status == JobStatus::Dead && errors.last().is_none_or(Option::is_none);
         let size = |topic: &str, offset| {
             self.topics
                 .get(topic)
@@ -394,6 +396,7 @@ impl State {
             data,
             result: end.result,
             errors,
+            reason: open.reason,
             letter: has_only_letter
                 .then(|| self.letter_of(register, slot.number(), card.letter))
                 .flatten(),

@@ -65,6 +65,10 @@ struct Filter {
     name: Option<String>,
     /// Only the jobs with this key.
     key: Option<String>,
+    /// Only the jobs of this lane.
+    lane: Option<String>,
+    /// Only the retrying and dead jobs with this kind of error, from `/api/groups/{queue}/workers/errors`.
+    kind: Option<String>,
     /// Only the jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
     unique: Option<String>,
     /// Only the jobs whose id, name, key, data, result or error contains this text, in any case of ASCII letters.
@@ -81,6 +85,8 @@ from_params!(Filter {
     state: one_of(&states()),
     name: checked(check_name),
     key: checked(check_key),
+    lane: checked(check_key),
+    kind: checked(check_name),
     unique: text(),
     find: text_that(FIND),
     since_ms: number(),
@@ -97,7 +103,9 @@ pub(super) fn states() -> Vec<(&'static str, JobStatus)> {
 
 impl Filter {
     fn tests_content(&self) -> bool {
-        self.key.is_some() || self.unique.is_some() || self.find.is_some()
+        [&self.key, &self.lane, &self.kind, &self.unique, &self.find]
+            .into_iter()
+            .any(Option::is_some)
     }
 }
 
@@ -107,6 +115,7 @@ impl From<Filter> for JobFilter {
         (filter.state, filter.name, filter.key) = (asked.state, asked.name, asked.key);
         (filter.find, filter.since_ms, filter.next) = (asked.find, asked.since_ms, asked.next);
         (filter.unique, filter.until_ms) = (asked.unique, asked.until_ms);
+        (filter.lane, filter.kind) = (asked.lane, asked.kind);
         filter
     }
 }
@@ -122,7 +131,7 @@ struct Search {
 
 impl FromParams for Search {
     const NAMES: &'static [&'static str] = &[
-        "state", "name", "key", "unique", "find", "since_ms", "until_ms", "next", "limit",
+        "state", "name", "key", "lane", "kind", "unique", "find", "since_ms", "until_ms", "next", "limit",
     ];
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
@@ -172,7 +181,7 @@ struct Selection {
 
 impl FromParams for Selection {
     const NAMES: &'static [&'static str] = &[
-        "state", "name", "key", "unique", "find", "since_ms", "until_ms", "next", "all",
+        "state", "name", "key", "lane", "kind", "unique", "find", "since_ms", "until_ms", "next", "all",
     ];
     const IS_OPTIONAL: bool = true;
 

@@ -1,6 +1,9 @@
 //! Tests loaded jobs against a search filter, and extracts the passage in which a job contains the search text.
 
-use wiber_protocol::job::{JobFilter, JobMatch, JobStatus};
+use wiber_protocol::{
+    job::{JobFilter, JobMatch, JobStatus},
+    lanes::lane_of,
+};
 
 use crate::{delivery::job_details::LoadedJob, read::fetch::Needle};
 
@@ -9,13 +12,16 @@ const CONTEXT_BYTES: usize = 40;
 
 pub(super) struct Matcher<'a> {
     filter: &'a JobFilter,
+    /// The queue's setting `lanes`.
+    lane_parts: u64,
     needle: Option<Needle>,
 }
 
 impl<'a> Matcher<'a> {
-    pub(super) fn new(filter: &'a JobFilter) -> Self {
+    pub(super) fn new(filter: &'a JobFilter, lane_parts: u64) -> Self {
         Self {
             filter,
+            lane_parts,
             needle: filter.find.as_deref().map(Needle::new),
         }
     }
@@ -35,11 +41,16 @@ impl<'a> Matcher<'a> {
             .ended_ms
             .filter(|_| record.state == JobStatus::Dead)
             .or(record.enqueued_ms);
+        // The key, and so the lane, is unknown once the data has gone.
+        let is_in_lane =
+            |lane: &str| job.data.is_some() && lane_of(record.key.as_deref(), self.lane_parts) == lane;
         // Skip jobs without an id. They date from before log format 5, and their data has been deleted.
         !record.id.is_empty()
             && filter.state.is_none_or(|state| state == record.state)
             && (filter.name.is_none() || filter.name == record.name)
             && (filter.key.is_none() || filter.key == record.key)
+            && filter.lane.as_deref().is_none_or(is_in_lane)
+            && (filter.kind.is_none() || filter.kind == job.kind_of_error())
             && (filter.unique.is_none() || filter.unique == record.unique)
             && (filter.held_name().is_none() || !record.state.has_ended())
             && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)

@@ -29,7 +29,8 @@ impl Replica {
         limit: usize,
         visits: u64,
     ) -> Result<JobPage, FetchError> {
-        let (until, mut matcher) = (Instant::now() + REQUEST_TIME, Matcher::new(filter));
+        let lane_parts = self.state.read().lane_parts(queue);
+        let (until, mut matcher) = (Instant::now() + REQUEST_TIME, Matcher::new(filter, lane_parts));
         let (start, stored) = self.complete_state().await?.start_of_search(queue);
         let (mut page, mut scan) = (
             JobPage::default(),

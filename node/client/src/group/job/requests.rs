@@ -154,7 +154,7 @@ fn explained(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,
         JobRequest::Search { filter, .. } | JobRequest::SteerAll { filter, .. }
-            if filter.unique.is_some() =>
+            if filter.unique.is_some() || filter.lane.is_some() || filter.kind.is_some() =>
         {
             error
         }

@@ -6,7 +6,10 @@
 
 mod candidates;
 
-use wiber_protocol::job::{JobFilter, JobStatus};
+use wiber_protocol::{
+    job::{JobFilter, JobStatus},
+    lanes::lane_of,
+};
 
 pub use self::candidates::SearchCandidate;
 use super::JobView;
@@ -221,7 +224,7 @@ impl State {
         (found, Some(position))
     }
 
-    /// Returns false if the job's name or key is known to differ from the filter. Does not read the job's message.
+    /// Returns false if the job's name, key or lane is known to differ from the filter. Does not read the job's message.
     fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
         let has_name = |name: &str| {
             // Compare the job's name only if the card is complete. A card that was added later, for an already stored
@@ -230,10 +233,20 @@ impl State {
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))
         };
-        let has_key = |key: &str| {
-            slot.offset()
-                .is_none_or(|offset| self.key_of_job(register, offset, || card?.letter) == Some(key))
-        };
-        filter.name.as_deref().is_none_or(has_name) && filter.key.as_deref().is_none_or(has_key)
+        // The key of a delayed job is only in its message.
+        let known_key = || Some(self.key_of_job(register, slot.offset()?, || card?.letter));
+        let has_key = |wanted: &str| known_key().is_none_or(|key| key == Some(wanted));
+        let is_in_lane =
+            |lane: &str| known_key().is_none_or(|key| lane_of(key, self.lane_parts(&register.queue)) == lane);
+        filter.name.as_deref().is_none_or(has_name)
+            && filter.key.as_deref().is_none_or(has_key)
+            && filter.lane.as_deref().is_none_or(is_in_lane)
+    }
+
+    /// Returns how many parts of a key name its lane in this queue.
+    pub fn lane_parts(&self, queue: &str) -> u64 {
+        self.consumers
+            .get(&Key::queue(queue))
+            .map_or(0, |group| group.definition.settings.lanes)
     }
 }

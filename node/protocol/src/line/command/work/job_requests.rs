@@ -36,7 +36,7 @@ const USAGE_JOB: LineError =
 const USAGE_OUTLINE: LineError =
     LineError::Usage("OUTLINE <queue> [--id <id>] [--serial <n>], with at least one option");
 const USAGE_SEARCH: LineError = LineError::Usage(
-    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--unique <name>] [--find <text>] [--since-ms <ms>] [--until-ms <ms>] [--next <next>] [--visits <n>] [--limit <n> | --retry | --cancel]",
+    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--lane <lane>] [--kind <kind>] [--unique <name>] [--find <text>] [--since-ms <ms>] [--until-ms <ms>] [--next <next>] [--visits <n>] [--limit <n> | --retry | --cancel]",
 );
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
@@ -126,6 +126,8 @@ impl JobFilter {
             state: options.read("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
             name: options.read("--name", decoded)?,
             key: options.read("--key", decoded)?,
+            lane: options.read("--lane", decoded)?,
+            kind: options.read("--kind", decoded)?,
             unique: options.read("--unique", decoded)?,
             find: options.read("--find", decoded)?,
             since_ms: options.millis("--since-ms")?,
@@ -160,6 +162,8 @@ impl JobFilter {
     pub fn check(&self) -> Result<(), LineError> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
         self.key.as_deref().map_or(Ok(()), check_key)?;
+        self.lane.as_deref().map_or(Ok(()), check_key)?;
+        self.kind.as_deref().map_or(Ok(()), check_name)?;
         if let Some(name) = &self.unique {
             check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?;
         }
@@ -177,6 +181,8 @@ impl JobFilter {
         push_given(out, "state", self.state.map(JobStatus::word));
         push_text(out, "name", self.name.as_deref());
         push_text(out, "key", self.key.as_deref());
+        push_text(out, "lane", self.lane.as_deref());
+        push_text(out, "kind", self.kind.as_deref());
         push_text(out, "unique", self.unique.as_deref());
         push_text(out, "find", self.find.as_deref());
         push_given(out, "since-ms", self.since_ms);
