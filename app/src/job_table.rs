@@ -107,11 +107,10 @@ impl Listed {
 
 /// Returns what to call a job. The role `look` gets no id.
 pub(crate) fn title(job: &JobRecord) -> String {
-    match (&job.name, job.offset) {
-        (Some(name), _) => name.clone(),
-        _ if !job.id.is_empty() => job.id.clone(),
-        (_, Some(offset)) => format!("job {}", grouped(offset)),
-        _ => "a job".to_owned(),
+    match &job.name {
+        Some(name) => name.clone(),
+        None if job.id.is_empty() => "a job".to_owned(),
+        None => job.id.clone(),
     }
 }
 

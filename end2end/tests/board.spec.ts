@@ -64,7 +64,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
     }
   };
   const workers = Promise.all([work(slow), work(poisoned, 7)]);
-  const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: a job has failed/];
+  const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: (a job|job \S+) has failed/];
   try {
     // A queue counts as failing after 30 s.
     await expect.poll(troubles, { timeout: 55_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
@@ -73,7 +73,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
 
     for (const [name, headline, gloss] of [
       ['sms', /jobs wait \(the queue’s rate\)/, /rate 1\/2 s holds the jobs back/],
-      ['invoices', /a job has failed \d+ times: no tax id/, /cancel it/],
+      ['invoices', /· job \S+ has failed \d+ times: no tax id/, /cancel it/],
       ['reports', /a worker hangs/, /restart it/],
       ['thumbnails', /no worker for 5\sjobs/, /next worker/],
       ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
@@ -91,10 +91,10 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText(['Queues', 'Overview']);
   await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-12.*smtp is down/s);
   await page.getByRole('region', { name: 'Errors by kind' }).getByRole('link').click();
-  await page.getByText('In the log', { exact: true }).click();
-  await jobs(page).locator('summary').first().click();
-  await expect(jobs(page).locator('pre').first()).toHaveText(TRACEBACK);
-  await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-1\{"to":"<b>1<\/b>"\}.*1 of 10in \d+\smin/s);
+  await expect(jobs(page)).toContainText('Only jobs with the chosen kind of error.');
+  await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-12\{"to":"<b>12<\/b>"\}ConnectionError.*due in \d+\smin/s);
+  await expect(page.locator('.group-page')).not.toContainText(/offset|member|letter|redrive|group|message/i);
+  await page.getByRole('link', { name: 'How the cluster stores this queue' }).click();
   await expect(page.getByRole('region', { name: 'Progress' })).toContainText(/done 0\/s.*oldest job \d/);
   await expectGoodLooks(page, 'board');
 
@@ -103,6 +103,8 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await expect.poll(async () => (html = await (await request.get(failing.path, look)).text())).toContain('every job has failed');
   for (const secret of ['smtp', 'user-1', '"to"', '&quot;to']) expect(html).not.toContain(secret);
   for (const path of ['errors', 'jobs?find=smtp', 'jobs?kind=1']) expect((await request.get(`/api/groups/mails/workers/${path}`, look)).status()).toBe(403);
+  for (const query of ['lane=a', 'kind=1']) expect((await request.get(`/api/queues/mails/jobs?${query}`, look)).status()).toBe(403);
+  expect(await (await request.get(poisoned.path, look)).text()).toContain('a job has failed');
 
   await dashboard.open('/groups');
   await expectGoodLooks(page, 'broken-groups');
@@ -216,7 +218,13 @@ test('lanes show their shares and why they wait, and schedules their runs', asyn
   await expect(rows.nth(2)).toContainText('the lane is paused');
   await expectGoodLooks(page, 'board-lanes');
   await rows.getByRole('link', { name: 'umbrella' }).click();
-  await expect(jobs(page).locator('tbody tr')).toContainText(['umbrella.2', 'umbrella.3', 'umbrella.4']);
+  await expect(jobs(page).locator('tbody tr')).toContainText(['umbrella.4', 'umbrella.3', 'umbrella.2']);
+  await dashboard.press('cancel all waiting jobs of the lane umbrella');
+  await expect(jobs(page)).toContainText(/\(3\sjobs\)\?/);
+  await dashboard.press('Yes, cancel');
+  await expect(jobs(page)).toContainText(/Cancelled 3\sjobs/);
+  await states(page).filter({ hasText: 'done' }).click();
+  await expect(jobs(page).locator('tbody tr')).toHaveText([/umbrella\.1/]);
 });
 
 test('a NATS consumer is paused, and what it gave up is redriven and dropped', async ({ cluster, dashboard, page }) => {

@@ -1,8 +1,11 @@
 //! The list "Where messages went": the history of a group, in sentences.
 
 use leptos::prelude::*;
-use wiber_api::words::list;
-use wiber_protocol::group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange};
+use wiber_api::{attention::jobs, words::list};
+use wiber_protocol::{
+    group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange},
+    jobs::QUEUE_GROUP,
+};
 
 use super::{
     Group,
@@ -43,6 +46,9 @@ fn sentence(event: &GroupEvent) -> String {
 
 /// Tells where the messages of the member that `left` went.
 pub(super) fn loss(group: &GroupReport, left: &GroupEvent) -> String {
+    if group.summary.group == QUEUE_GROUP {
+        return format!("A worker left while it held {}.", jobs(left.count));
+    }
     let was_held = |range: &OffsetRange| {
         left.offsets
             .iter()

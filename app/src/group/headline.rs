@@ -24,10 +24,18 @@ use crate::ui::{
 pub(super) struct Causes {
     /// The most common error.
     pub error: String,
+    /// The ids of the jobs that the harms name.
+    pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
     /// Whether the user has the buttons that the advice names.
     pub may_operate: bool,
+}
+
+impl Causes {
+    fn id(&self, harm: Harm) -> Option<&str> {
+        Some(&self.ids.iter().find(|(of, _)| *of == harm)?.1)
+    }
 }
 
 /// Returns a clause about the group that is worst off, if any group needs attention.
@@ -46,7 +54,7 @@ pub fn trouble(groups: Groups) -> Option<String> {
             } else {
                 isolated(&worst.group)
             },
-            clause(&worst.group, *progress.harms.first()?, &progress)
+            clause(&worst.group, *progress.harms.first()?, &progress, None)
         ))
     })
 }
@@ -86,7 +94,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
     );
     [
-        clause(&group.summary.group, *worst, &of) + &text_if(has_error, because),
+        clause(&group.summary.group, *worst, &of, causes.id(*worst)) + &text_if(has_error, because),
         text_if(group.summary.paused, ", paused"),
     ]
 }
@@ -171,7 +179,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
     let others = |harms: Vec<Harm>, lead| {
         let each = harms
             .into_iter()
-            .map(|harm| clause(&group.summary.group, harm, &summary.progress()));
+            .map(|harm| clause(&group.summary.group, harm, &summary.progress(), causes.id(harm)));
         let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };

@@ -5,8 +5,15 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wiber_api::{bidi::isolated, board::Errors, role::UserRole, words::group_name};
-use wiber_protocol::{jobs::QUEUE_GROUP, progress::Harm};
+use wiber_api::{
+    attention::named_job,
+    bidi::isolated,
+    board::Errors,
+    job_page::JobOutline,
+    role::UserRole,
+    words::{encoded, group_name},
+};
+use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP, progress::Harm};
 
 use super::{
     Group, Groups,
@@ -35,7 +42,7 @@ use crate::{
     ui::{
         controls::{button, text},
         headline::separator,
-        parts::{Operation, link, paragraph, span, stale_note, text_if},
+        parts::{Operation, link, paragraph, parameter, span, stale_note, text_if},
         title_text,
     },
     workers::QueueWorkers,
@@ -54,11 +61,20 @@ pub fn GroupPage() -> impl IntoView {
     };
     let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
     let (errors, actions) = (errors::load(group), Actions::new(group));
+    let search = use_location().search;
     // Another group begins with its own list.
-    let shown = memo(move || exists.get().then(|| (group.api_path(), group.has_records())));
-    let board = move |(_, has_records)| {
-        let parts = if has_records { of_queue } else { of_group };
-        untrack(|| parts(group, errors, actions, deleting))
+    let shown = memo(move || {
+        let as_group = parameter(&search.read(), "view") == "group";
+        exists
+            .get()
+            .then(|| (group.api_path(), group.has_records(), as_group))
+    });
+    let board = move |(_, has_records, as_group)| {
+        untrack(|| match (has_records, as_group) {
+            (true, false) => of_queue(group, errors, actions),
+            (true, true) => group_of_queue(group, deleting),
+            (false, _) => of_group(group, errors, actions, deleting),
+        })
     };
     Effect::new(move |_| {
         if exists.get() {
@@ -86,8 +102,32 @@ fn names_in(path: &str) -> [String; 2] {
     .map(str::to_owned)
 }
 
+/// Loads the id of the job that a queue's harm names. The role `look` gets an empty one.
+fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
+    let offset = memo(move || {
+        let of = group.read(|_, group| group.summary.progress().into_owned());
+        let is_shown = of.harms.contains(&harm) || of.dismissed.contains(&harm);
+        named_job(harm, &of).filter(|_| is_shown && group.has_records())
+    });
+    let outline = rest::load::<JobOutline>(Refresh::Never, move || {
+        let queue = encoded(&group.all.topic.get());
+        let path = |offset| format!("/api/queues/{queue}/job?serial={}", serial_at(offset));
+        offset.get().map(path).unwrap_or_default()
+    });
+    memo(move || {
+        // The answer for the previous job stays until the next one arrives.
+        outline.read(|of| {
+            of.job
+                .as_ref()
+                .filter(|job| job.offset == offset.get())
+                .map(|job| (harm, job.id.clone()))
+        })
+    })
+}
+
 fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
     let may_operate = may(UserRole::Operate);
+    let ids = [Harm::Hung, Harm::Poison].map(|harm| named_id(group, harm));
     let worst = memo(move || group.read(|_, group| group.summary.progress().harms.first().copied()));
     let listing = rest::load::<Listing>(Refresh::Seconds(5), move || {
         text_if(
@@ -126,6 +166,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
         });
         Causes {
             error: error.unwrap_or_default(),
+            ids: ids.iter().filter_map(Get::get).collect(),
             limits: limits.unwrap_or_default(),
             may_operate,
         }
@@ -255,8 +296,8 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
     .into_any()
 }
 
-/// The parts of a queue whose jobs have records. Those about offsets are folded away.
-fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
+/// The parts of a queue whose jobs have records.
+fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions) -> AnyView {
     let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
     let figures = load_figures(topic.get());
     let below = vec![
@@ -267,12 +308,31 @@ fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Op
         lanes(group, actions),
         settings(group),
     ];
+    let stored = link(
+        "",
+        memo(move || pages::queue(&topic.get()) + "?view=group"),
+        memo(|| "How the cluster stores this queue".to_owned()),
+    );
+    view! {
+        {vec![slow_note(figures), states]}
+        <div class="board of-queue">{vec![list, errors::errors(group, errors, actions)]}</div>
+        {below}
+        <p class="small q queue-end">
+            <code>"wiber queues purge"</code>" empties a queue, and "<code>"wiber queues delete"</code>" deletes it. "{stored}
+        </p>
+    }
+    .into_any()
+}
+
+/// The consumer group behind a queue, with its offsets and members.
+fn group_of_queue(group: Group, deleting: Operation) -> AnyView {
+    let jobs = link("", group.href(), memo(|| "jobs of this queue".to_owned()));
     let messages = link(
         "",
-        memo(move || pages::topic(&topic.get())),
-        memo(|| "the messages of a topic".to_owned()),
+        memo(move || pages::topic(&group.all.topic.get())),
+        memo(|| "messages of a topic".to_owned()),
     );
-    let inner = vec![
+    let parts = vec![
         charts(group),
         position(group),
         members(group),
@@ -280,14 +340,10 @@ fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Op
         deletion(group, deleting),
     ];
     view! {
-        {vec![slow_note(figures), states]}
-        <div class="board of-queue">{vec![list, errors::errors(group, errors, actions)]}</div>
-        {below}
-        <details class="queue-log">
-            <summary><b>"In the log"</b><i class="small q">" The last hour, offsets and members; moving and deleting."</i></summary>
-            <p>"The jobs are "{messages}", which the group “workers” reads."</p>
-            {inner}
-        </details>
+        <div class="queue-group">
+            <p>"The "{jobs}" are the "{messages}". This page shows the consumer group “workers”, which reads them."</p>
+            {parts}
+        </div>
     }
     .into_any()
 }

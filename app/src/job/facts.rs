@@ -1,7 +1,6 @@
 //! The line of a job's short facts, with the links to its parent and into the log.
 
 use leptos::prelude::*;
-use wiber_api::words::grouped;
 
 use super::state::Job;
 use crate::{
@@ -33,7 +32,7 @@ fn values(job: Job) -> [(&'static str, Option<Markup>); FACTS] {
     let message = record.offset.map(|offset| {
         anchor(
             &pages::message(&address.queue, offset),
-            &format!("the way of message {}", grouped(offset)),
+            "its way through the cluster",
         )
     });
     [
@@ -58,7 +57,7 @@ fn values(job: Job) -> [(&'static str, Option<Markup>); FACTS] {
         ("enqueued", record.enqueued_ms.map(moment)),
         ("by", record.user.as_deref().map(bdi)),
         ("ended", record.ended_ms.map(moment)),
-        ("in the log", message),
+        ("trace", message),
     ]
 }
 

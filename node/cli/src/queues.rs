@@ -11,7 +11,7 @@ use wiber_protocol::pattern::Pattern;
 use self::action::QueueAction;
 use crate::{
     declaration::{changes, declare},
-    exit::{UsageError, one_line, usage},
+    exit::{one_line, usage},
     exit_codes,
     format::{escaped, zoned_time},
     grid::{Cell, Column},
@@ -155,30 +155,32 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Returns the pattern to list. An action without an argument means the queue of that name, if there is one.
-fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Result<Option<&'a str>, UsageError> {
+/// Returns the pattern to list. An action that lacks its queue is read as a name, which scripts rely on.
+fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Option<&'a str> {
     let exists = |name: &str| queues.iter().any(|queue| queue.name == name);
     match (&options.action, options.pattern.as_deref()) {
         (Some(Action::List { pattern: None }), _) if exists("list") => {
             warn("listing the queue `list`; `wiber queues` lists all");
-            Ok(Some("list"))
+            Some("list")
         }
-        (Some(Action::List { pattern }), _) => Ok(pattern.as_deref()),
+        (Some(Action::List { pattern }), _) => pattern.as_deref(),
         (_, Some(word)) if options.is_bare_action => {
             let hint = format!("`wiber queues {word}` needs the name of a queue (see --help)");
-            if !exists(word) {
-                return Err(usage(hint));
-            }
-            warn(&format!("listing the queue `{word}`; as an action, {hint}"));
-            Ok(Some(word))
+            let outcome = if exists(word) {
+                "listing the queue"
+            } else {
+                "no queue is named"
+            };
+            warn(&format!("{outcome} `{word}`; as an action, {hint}"));
+            Some(word)
         }
-        (_, pattern) => Ok(pattern),
+        (_, pattern) => pattern,
     }
 }
 
 async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     let mut queues = client.queues().await?;
-    if let Some(pattern) = listed_pattern(options, &queues)? {
+    if let Some(pattern) = listed_pattern(options, &queues) {
         let pattern = Pattern::new(pattern)?;
         queues.retain(|queue| pattern.matches(&queue.name));
     }

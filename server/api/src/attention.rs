@@ -1,5 +1,7 @@
 //! What needs a person, in the words of the page, `/api/attention` and `wiber status`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
     group_report::GroupList,
@@ -59,9 +61,13 @@ impl AttentionItem {
     }
 }
 
+/// The ids of the jobs that harms name, by queue and offset. Reports have no ids, because every role may read them. So a
+/// reader who has the right looks them up. An empty or missing id is worded as "a job".
+pub type JobIds = BTreeMap<(String, u64), String>;
+
 impl Attention {
     /// Returns the full topics and the harmed groups. Both reports must be without a filter, and have the worst first.
-    pub fn of(topics: &Overview, groups: &GroupList) -> Self {
+    pub fn of(topics: &Overview, groups: &GroupList, ids: &JobIds) -> Self {
         let rows = topics.families.iter().flat_map(|family| &family.rows);
         let full: Vec<_> = rows
             .filter(|row| row.is_full)
@@ -87,7 +93,9 @@ impl Attention {
             text: format!(
                 "{}: {}",
                 group_name(&of.topic, &of.group),
-                harms(&of.group, &of.progress())
+                harms_with_ids(&of.group, &of.progress(), &|offset| ids
+                    .get(&(of.topic.clone(), offset))
+                    .cloned())
             ),
             path: format!("/topics/{}/groups/{}", encoded(&of.topic), encoded(&of.group)),
             harms: of
@@ -138,20 +146,40 @@ pub fn jobs(count: u64) -> String {
 
 /// Names all harms of a group. Empty if it has none.
 pub fn harms(group: &str, progress: &Progress) -> String {
+    harms_with_ids(group, progress, &|_| None)
+}
+
+fn harms_with_ids(group: &str, progress: &Progress, id_at: &dyn Fn(u64) -> Option<String>) -> String {
     let clauses: Vec<_> = progress
         .harms
         .iter()
-        .map(|harm| clause(group, *harm, progress))
+        .map(|harm| {
+            clause(
+                group,
+                *harm,
+                progress,
+                named_job(*harm, progress).and_then(id_at).as_deref(),
+            )
+        })
         .collect();
     clauses.join("; ")
 }
 
-/// Names a harm without any content of a job, so that every role may read it. The harms of a queue mention
-/// neither offsets nor dead letters.
-pub fn clause(group: &str, harm: Harm, of: &Progress) -> String {
+/// Returns the offset of the one job that the words for a harm are about.
+pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
+    match harm {
+        Harm::Hung if of.timeouts == 0 => of.longest_job,
+        Harm::Poison => of.most_failed_job,
+        _ => None,
+    }
+}
+
+/// Names a harm. The harms of a queue mention neither offsets nor dead letters. `id` is that of the [`named_job`].
+pub fn clause(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
     let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
-    let job = |offset: Option<u64>| match offset {
-        Some(offset) if !is_queue => format!("job {}", grouped(offset)),
+    let job = match (named_job(harm, of), id) {
+        (Some(offset), _) if !is_queue => format!("job {}", grouped(offset)),
+        (_, Some(id)) if !id.is_empty() => format!("job {}", isolated(id)),
         _ => "a job".to_owned(),
     };
     match harm {
@@ -162,20 +190,12 @@ pub fn clause(group: &str, harm: Harm, of: &Progress) -> String {
             roughly(of.stalled_ms),
             counted(of.timeouts, "attempt", "attempts")
         ),
-        Harm::Hung => format!(
-            "a worker may hang: {} has run for {}",
-            job(of.longest_job),
-            roughly(of.longest_ms)
-        ),
+        Harm::Hung => format!("a worker may hang: {job} has run for {}", roughly(of.longest_ms)),
         Harm::NoWorker if of.lacks_worker_for_steps => "no worker that knows steps".to_owned(),
         Harm::NoWorker => format!("no worker for {}", jobs(counts.waiting + counts.retrying)),
         Harm::Parked => counted(of.parked_keys, "parked key", "parked keys"),
         Harm::Unreliable => format!("{:.0}\u{a0}% of the attempts fail", 100.0 * of.failed_share),
-        Harm::Poison => format!(
-            "{} has failed {} times",
-            job(of.most_failed_job),
-            grouped(of.most_failures)
-        ),
+        Harm::Poison => format!("{job} has failed {} times", grouped(of.most_failures)),
         Harm::Stalled => format!(
             "no job done for {}, with {} waiting",
             roughly(of.stalled_ms),
@@ -226,7 +246,7 @@ mod tests {
             let mut groups = GroupList::default();
             let line = &mut groups.groups.push_mut(ListedGroup::default()).summary.line;
             (line.topic, line.group, line.dead_letters) = (topic.into(), name.into(), 2);
-            let text = &Attention::of(&Overview::default(), &groups).items[0].text;
+            let text = &Attention::of(&Overview::default(), &groups, &JobIds::new()).items[0].text;
             assert!(text.starts_with(expected), "{text}");
         }
     }
@@ -265,6 +285,7 @@ mod tests {
                 ..Overview::default()
             },
             &groups,
+            &JobIds::new(),
         );
         let texts = attention
             .items

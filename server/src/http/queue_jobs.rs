@@ -58,7 +58,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .merge(routes)
 }
 
-fn queue_error(error: WorkError) -> ApiError {
+pub(super) fn queue_error(error: WorkError) -> ApiError {
     match error {
         WorkError::NoSuchGroup => {
             ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue")

@@ -1,16 +1,16 @@
-//! The routes that declare and list queues.
+//! The routes that declare, list and pause queues.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde::Serialize;
 use wiber_api::role::UserRole;
 use wiber_protocol::{
-    jobs::{Queue, QueueChanges, queue_defaults},
+    jobs::{JobsToRun, QUEUE_GROUP, Queue, QueueChanges, queue_defaults},
     line::{MAX_LISTED, check_topic},
     settings::{GroupChanges, GroupPolicy, MAX_KEEP_DONE_MS, TopicPolicy},
 };
 
-use super::body::JsonBody;
+use super::{body::JsonBody, queue_jobs::queue_error};
 use crate::{
     openapi::{Routes, Section, schemas::TopicName},
     request::{
@@ -32,6 +32,13 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("list_queues", "List queues")
         .for_look("GET /api/queues/{name}", show)
         .summary("get_queue", "Get a queue")
+        .for_operate("POST /api/queues/{queue}/pause", pause)
+        .summary("pause_queue", "Pause a queue")
+        .details("No further job starts. Running jobs end as usual, and new jobs are still accepted.")
+        .errors(&[504])
+        .for_operate("POST /api/queues/{queue}/resume", resume)
+        .summary("resume_queue", "Resume a queue")
+        .errors(&[504])
 }
 
 #[derive(JsonSchema)]
@@ -148,4 +155,50 @@ async fn list(
         .map(|last| last.name.clone());
     let queues = queues.into_iter().map(|queue| shown(role, queue)).collect();
     Ok(Json(Queues { queues, next_after }))
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ChangedQueue {
+    queue: String,
+    /// `paused` or `resumed`.
+    action: &'static str,
+}
+
+async fn pause(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<ChangedQueue>, ApiError> {
+    let group = gateway.messages.group(&queue, QUEUE_GROUP)?;
+    group.pause().await.map_err(queue_error)?;
+    Ok(Json(ChangedQueue {
+        queue,
+        action: "paused",
+    }))
+}
+
+#[derive(JsonSchema)]
+struct Resume {
+    /// Also ends what workers have deferred, in the queue and its lanes, and runs all retrying jobs now.
+    #[schemars(with = "Option<bool>")]
+    now: bool,
+}
+
+from_params!(Resume { now: flag() } with IS_OPTIONAL);
+
+async fn resume(
+    State(gateway): State<GatewayState>,
+    PathOf(queue): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(Resume { now }): JsonBody<Resume>,
+) -> Result<Json<ChangedQueue>, ApiError> {
+    let group = gateway.messages.group(&queue, QUEUE_GROUP)?;
+    group.resume().await.map_err(queue_error)?;
+    if now {
+        group.run(JobsToRun::All).await.map_err(queue_error)?;
+    }
+    Ok(Json(ChangedQueue {
+        queue,
+        action: "resumed",
+    }))
 }

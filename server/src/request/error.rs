@@ -265,7 +265,7 @@ impl From<AckError> for ApiError {
             AckError::Rejected(reason) => rejected(&reason),
             AckError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
             AckError::Unknown(reason) => {
-                unknown(format!("It is unknown whether the group was changed: {reason}."))
+                unknown(format!("It is unknown whether the change was made: {reason}."))
             }
         }
     }

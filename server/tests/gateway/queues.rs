@@ -334,3 +334,37 @@ fn dropping_all_dead_jobs_frees_a_key_whose_letter_is_deleted() {
     );
     assert_eq!(pull(&home, 20_000)["offset"], 2);
 }
+
+#[test]
+fn a_queue_is_paused_and_resumed_by_its_own_name() {
+    let home = real_node("");
+    assert_eq!(
+        call(&home, "POST /api/queues/q/pause", "", 404)["code"],
+        "no_queue"
+    );
+    call(&home, "POST /api/queues/q/jobs", "{}", 200);
+    let pulled = call(
+        &home,
+        "POST /api/groups/q/workers/pull",
+        r#"{"wait_ms":20000}"#,
+        200,
+    );
+    let deferral =
+        json!({"receipt": pulled["records"][0]["receipt"], "delay_ms": 3_600_000, "scope": "group"});
+    call(
+        &home,
+        "POST /api/groups/q/workers/defer",
+        &deferral.to_string(),
+        200,
+    );
+    for (verb, body, is_paused, is_deferred) in [
+        ("pause", "", true, true),
+        ("resume", "", false, true),
+        ("resume", r#"{"now":true}"#, false, false),
+    ] {
+        call(&home, &format!("POST /api/queues/q/{verb}"), body, 200);
+        let queue = call(&home, "GET /api/queues/q", "", 200);
+        assert_eq!(queue["paused"], is_paused);
+        assert_eq!(queue["deferred_until_ms"].is_number(), is_deferred);
+    }
+}

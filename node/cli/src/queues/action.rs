@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::json;
-use wiber_client::{Client, JobStatus, QUEUE_GROUP, Queue};
+use wiber_client::{Client, JobStatus, JobsToRun, QUEUE_GROUP, Queue};
 use wiber_protocol::queue_list::QueueRow;
 
 use super::{removal, texts};
@@ -16,7 +16,7 @@ use crate::{
         lanes::{LaneChange, LanesAction},
     },
     jobs::queue::QueueName,
-    output::print,
+    output::{print, warn},
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -29,7 +29,13 @@ pub(super) enum QueueAction {
     Pause(QueueName),
     /// End a pause
     #[command(after_help = exit_codes!("if the queue is not paused", "if it may be"))]
-    Resume(QueueName),
+    Resume {
+        #[command(flatten)]
+        queue: QueueName,
+        /// Also end what workers have deferred, in the queue and its lanes, and run all retrying jobs now
+        #[arg(long)]
+        now: bool,
+    },
     /// Cancel all jobs, including delayed and dead ones, and delete the done ones. Settings and schedules stay
     #[command(after_help = exit_codes!("if the queue was emptied", "if not"))]
     Purge {
@@ -83,7 +89,7 @@ impl QueueAction {
     pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
         let (Self::Show(queue)
         | Self::Pause(queue)
-        | Self::Resume(queue)
+        | Self::Resume { queue, .. }
         | Self::Lanes(queue)
         | Self::Purge { queue, .. }
         | Self::Delete { queue, .. }
@@ -100,7 +106,17 @@ impl QueueAction {
                 return LanesAction::Lane { of, change }.apply(client, is_json).await;
             }
             Self::Pause(_) => group.pause().await.map(|()| "paused")?,
-            Self::Resume(_) => group.resume().await.map(|()| "resumed")?,
+            Self::Resume { now, .. } => {
+                group.resume().await?;
+                if now {
+                    group.run(JobsToRun::All).await?;
+                } else if let Some(until) = found.deferred_until_ms.map(zoned_time) {
+                    warn(&format!(
+                        "a worker has deferred the queue until {until}; add --now to end that"
+                    ));
+                }
+                "resumed"
+            }
             Self::Dismiss { harms, .. } => group.dismiss(&harms.named()).await.map(|()| "dismissed")?,
             Self::Purge { .. } => removal::purge(client, name).await.map(|()| "purged")?,
             Self::Delete { .. } => removal::delete(client, name).await.map(|()| "deleted")?,

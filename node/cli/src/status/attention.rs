@@ -1,24 +1,32 @@
 //! The topics and groups that need a person, as the page names them, and the groups that are deferred.
 
-use std::{cell::RefCell, convert::Infallible, time::Duration};
+use std::{
+    cell::{LazyCell, RefCell},
+    convert::Infallible,
+    time::Duration,
+};
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wiber_api::{
-    attention::{Attention, AttentionItem, outage},
+    attention::{Attention, AttentionItem, JobIds, named_job, outage},
     words::group_name,
 };
 use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,
     group_report::{DeferredGroup, GroupList},
+    job_op::serial_at,
+    jobs::QUEUE_GROUP,
 };
 
 use super::{NodeRow, Report};
-use crate::{admin::ask, format::zoned_time};
+use crate::{admin::ask, format::zoned_time, topic};
 
 /// The table is followed by this many items.
 const SHOWN_ITEMS: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for looking up the ids of all named jobs. That needs a majority, and the status must not wait for one.
+const ID_TIMEOUT: Duration = Duration::from_millis(500);
 /// `--watch` pauses for this many times as long as the leader took, and at least for a second.
 const PAUSE_FACTOR: u32 = 20;
 
@@ -27,6 +35,7 @@ pub(super) struct Watcher {
     /// The leader, or in an outage any member that answers.
     node: RefCell<Option<NodeSpec>>,
     known: RefCell<Attention>,
+    ids: RefCell<JobIds>,
     pub deferred: RefCell<Vec<DeferredGroup>>,
 }
 
@@ -68,7 +77,8 @@ impl Watcher {
         let mut deferred = Vec::new();
         let attention = match timeout(TIMEOUT, asking).await {
             Ok(Ok((topics, groups))) => {
-                let attention = Attention::of(&topics, &groups);
+                Box::pin(self.look_up_ids(&node, &groups)).await;
+                let attention = Attention::of(&topics, &groups, &self.ids.borrow());
                 GroupList { deferred, .. } = groups;
                 attention
             }
@@ -85,6 +95,30 @@ impl Watcher {
         };
         self.known.replace(attention);
         self.deferred.replace(deferred);
+    }
+
+    /// Asks once for the id of each job that a shown harm names. Without the right to read its queue, the id stays empty.
+    async fn look_up_ids(&self, node: &NodeSpec, groups: &GroupList) {
+        let (mut known, until) = (self.ids.take(), Instant::now() + ID_TIMEOUT);
+        let client = LazyCell::new(|| topic::client(vec![node.clone()]));
+        let shown = groups.groups.iter().take(SHOWN_ITEMS).map(|of| &of.summary);
+        for queue in shown.filter(|of| of.group == QUEUE_GROUP) {
+            let progress = queue.progress();
+            for offset in progress
+                .harms
+                .iter()
+                .filter_map(|harm| named_job(*harm, &progress))
+            {
+                let key = (queue.topic.clone(), offset);
+                let mut id = known.remove(&key);
+                if id.is_none() {
+                    let job = client.job(&queue.topic, "").with_serial(Some(serial_at(offset)));
+                    let answer = timeout_at(until, job.outline()).await.ok();
+                    id = answer.map(|found| found.ok().flatten().unwrap_or_default().id);
+                }
+                self.ids.borrow_mut().extend(id.map(|id| (key, id)));
+            }
+        }
     }
 
     pub(super) async fn follow(&self) -> Infallible {
@@ -110,8 +144,8 @@ pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
         );
         format!("deferred: {names} until {until}\n")
     });
-    let more =
-        (groups.len() > SHOWN_ITEMS).then(|| "deferred: further groups; see `wiber queues`\n".to_owned());
+    let more = (groups.len() > SHOWN_ITEMS)
+        .then(|| "deferred: further queues or groups; see `wiber queues`\n".to_owned());
     shown.chain(more).collect()
 }
 

@@ -331,7 +331,9 @@ fn an_action_without_a_queue_lists_only_an_existing_queue_of_its_name() {
     let cluster = Cluster::start(1);
     cluster.ok("queues set q");
     assert_eq!(cluster.ok("queues list"), cluster.ok("queues"));
-    says(&cluster, "queues delete", 2, "needs the name of a queue");
+    let bare = says(&cluster, "queues delete --json", 0, "needs the name of a queue");
+    assert_eq!(bare, cluster.ok("queues other --json"));
+    says(&cluster, "queues delete --yes", 2, "<QUEUE>");
     for noun in ["topics", "groups"] {
         says(&cluster, &format!("{noun} list"), 0, "name of a topic");
     }
@@ -388,4 +390,25 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
     assert_eq!(state(), json!([false, 0, 0, 0]));
     cluster.ok("queues delete q --yes");
     assert_eq!(cluster.ok("topics"), "no topics\n");
+}
+
+#[test]
+fn a_lane_a_deferral_and_a_failing_job_need_no_command_for_groups() {
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q --lanes 1 --backoff 1ms,1ms,1h");
+    cluster.ok("jobs add q x --id bad-7 --key acme.1");
+    cluster.ok("jobs add q x --id later --key other.1 --delay 1h");
+    let script = "[ -e deferred ] && exit 1; touch deferred; echo defer 1h group >&2; exit 75";
+    let _worker = worker(&cluster, "--parallel 1", script);
+    await_count(&cluster, "retrying", 1);
+    let lane = cluster.ok("jobs list q --lane acme");
+    assert!(lane.contains("bad-7") && !lane.contains("later"), "{lane}");
+    says(&cluster, "queues resume q", 0, "add --now");
+    cluster.ok("queues resume q --now");
+    wait_for("the status names the job", TIMEOUT, || {
+        cluster
+            .ok("status")
+            .contains("q: job bad-7 has failed 3 times")
+            .then_some(())
+    });
 }

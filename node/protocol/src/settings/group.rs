@@ -10,13 +10,13 @@ settings! {
         /// A record without an answer is delivered again after this time. The default is 30,000.
         ack_timeout_ms: u64 = 30_000 => {
             tag: 0, option: "ack-timeout", kind: Kind::Number(Unit::Ms, ACK_TIMEOUT_MS), needs_manage: false,
-            help: "Deliver a record again if it has no answer within this time, such as `10s` [default: the group's setting; 30s if new]",
+            help: "Run a job again if its worker does not answer within this time, such as `10s` [default: unchanged; 30s if new]",
             error: "the ack timeout is 100 to 86400000 milliseconds",
         },
         /// After this many attempts, a record becomes a dead letter. The default is 5.
         max_deliveries: u64 = 5 => {
             tag: 1, option: "max-deliveries", kind: Kind::Number(Unit::Count, MAX_DELIVERIES), needs_manage: false,
-            help: "Make a record a dead letter after this many attempts [default: the group's setting; if new, 10 in a queue and else 5]",
+            help: "A job is dead after this many attempts [default: unchanged; if new, 10 in a queue and else 5]",
             error: "the maximum of deliveries is 1 to 1000000",
         },
         /// Up to 32 delays after the first and further nacks. The last one repeats.
@@ -27,18 +27,18 @@ settings! {
         },
         order: Order = Order::None => {
             tag: 3, option: "order", kind: Kind::Choice(&["key", "none"]),
-            help: "With `key`, the records of a key are delivered one after the other",
+            help: "With `key`, the jobs of a key run one after the other",
             error: "the order is key or none",
         },
         on_exhausted: OnExhausted = OnExhausted::DeadLetter => {
             tag: 4, option: "on-exhausted", kind: Kind::Choice(&["dead_letter", "hold"]),
-            help: "With `hold`, a dead letter parks its key until it is redriven or dropped",
+            help: "With `hold`, a dead job parks its key until it is retried or dropped",
             error: "on_exhausted is dead_letter or hold",
         },
         /// Only the records whose keys match this pattern are delivered. `>` stands for all records, and is shown as `null`.
         keys: Option<String> as String = None => {
             tag: 5, option: "keys", kind: Kind::Keys,
-            help: "Deliver only the records whose keys match this pattern; `>` stands for all records",
+            help: "Run only the jobs whose keys match this pattern; `>` stands for all jobs",
             error: "the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part",
         },
         /// Each delay of the backoff is longer by up to this share of it, so that jobs that failed together return apart.

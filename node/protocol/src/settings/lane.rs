@@ -13,13 +13,13 @@ settings! {
         /// In place of the group's `lane_max_running`.
         max_running: Option<u64> = None => {
             tag: 1, option: "max-running", kind: Kind::Limit(Unit::Count),
-            help: "Run at most this many jobs of the lane at once; `none` for the group's --lane-max-running",
+            help: "Run at most this many jobs of the lane at once; `none` for the common --lane-max-running",
             error: "max_running is a number from 1 up, or none; to stop a lane, pause it",
         },
         /// In place of the group's `lane_rate`.
         rate: Option<Rate> = None => {
             tag: 2, option: "rate", kind: Kind::Rate,
-            help: "Start at most this many jobs of the lane in a time, such as `10/s`; `none` for the group's --lane-rate",
+            help: "Start at most this many jobs of the lane in a time, such as `10/s`; `none` for the common --lane-rate",
             error: RATE_ERROR,
         },
         /// A paused lane delivers nothing. Its running jobs end as usual.

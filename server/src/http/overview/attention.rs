@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use axum::{Json, extract::State};
 use tokio::time::{Instant, timeout};
 use wiber_api::{
-    attention::{Attention, AttentionItem, outage},
+    attention::{Attention, AttentionItem, JobIds, outage},
     bidi::isolated,
     node_state::ClusterSummary,
     view::{NodeView, is_unstarted},
@@ -136,7 +136,7 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
             && (has_sample || topics.all.topics <= FEW_TOPICS),
-        ..Attention::of(&topics, &list)
+        ..Attention::of(&topics, &list, &JobIds::new())
     };
     *reports.last_attention.lock() = Some((attention.clone(), Instant::now()));
     Ok(attention)

@@ -33,10 +33,10 @@ pub enum WorkError {
     #[error("{}", .0.strip_prefix("ERR usage: ").unwrap_or(.0))]
     Rejected(String),
     /// The request may have taken effect, or may still do so. The text lists each node's error.
-    #[error("it is not known whether the group was changed: {0}")]
+    #[error("it is not known whether the change was made: {0}")]
     Unknown(String),
     /// The deadline passed. The text lists each node's error.
-    #[error("no node could serve the group: {0}")]
+    #[error("no node could serve the request: {0}")]
     Unavailable(String),
 }
 
