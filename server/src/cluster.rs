@@ -10,6 +10,7 @@ mod clock_events;
 mod event_texts;
 mod evidence;
 mod fault_events;
+mod observer;
 mod pace;
 mod page_feed;
 mod rate;
@@ -37,6 +38,7 @@ use wiber_protocol::{
 use self::view_builder::ViewBuilder;
 use crate::trace::Archive;
 
+pub use self::observer::Observer;
 pub(crate) use self::{event_texts::GatewayAction, page_feed::PageFeed, view_builder::Topology};
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
@@ -66,12 +68,19 @@ struct Inner {
     wake: Notify,
     archive: Mutex<Archive>,
     started: Instant,
+    clock_ms: Arc<dyn Fn() -> i64 + Send + Sync>,
 }
 
 impl Cluster {
     pub(crate) fn new(config: &ClusterConfig) -> Self {
+        Self::with_clock(config, Arc::new(now_ms))
+    }
+
+    /// Like [`Self::new`], with another source of [`now_ms`], such as a simulated one.
+    pub(crate) fn with_clock(config: &ClusterConfig, clock_ms: Arc<dyn Fn() -> i64 + Send + Sync>) -> Self {
         let inner = Inner {
-            builder: Mutex::new(ViewBuilder::new(&config.nodes, now_ms())),
+            builder: Mutex::new(ViewBuilder::new(&config.nodes, clock_ms())),
+            clock_ms,
             changes: broadcast::channel(CHANGE_BUFFER).0,
             cluster_ids: watch::Sender::default(),
             topology: watch::Sender::default(),
@@ -88,9 +97,13 @@ impl Cluster {
         cluster
     }
 
+    fn now_ms(&self) -> i64 {
+        (self.inner.clock_ms)()
+    }
+
     pub(crate) fn view(&self) -> ClusterView {
         let mut view = self.inner.builder.lock().view().clone();
-        view.at_ms = now_ms();
+        view.at_ms = self.now_ms();
         view
     }
 
@@ -140,7 +153,7 @@ impl Cluster {
         let status = self.examine_status(node, status);
         self.archive(|archive, now_us| archive.note_status(&status, now_us));
         self.update(|builder| {
-            builder.status(node, status, now_ms(), Instant::now());
+            builder.status(node, status, self.now_ms(), Instant::now());
             replace(&self.inner.cluster_ids, builder.cluster_ids());
             replace(&self.inner.topology, builder.topology());
         });
@@ -181,6 +194,16 @@ impl Cluster {
     /// Returns why a node refuses the gateway, if any node does.
     pub(crate) fn denial(&self) -> Option<String> {
         self.inner.builder.lock().denial()
+    }
+
+    /// Like [`Self::denial`], but only if no node accepts the gateway's login. A missing right leaves the other routes working.
+    pub(crate) fn lockout(&self) -> Option<String> {
+        let lacks_right = |text: &str| {
+            text.split_once(": ")
+                .is_some_and(|(_, cause)| wiber_protocol::denial::is_of_command(cause))
+        };
+        self.denial()
+            .filter(|text| !lacks_right(text) && self.of_live_members(|_| ()).is_empty())
     }
 
     pub(crate) fn set_denial(&self, node: usize, denial: Option<String>) {
@@ -259,7 +282,7 @@ impl Cluster {
 
     /// Marks a node as frozen or as resumed, and logs the change.
     pub(crate) fn set_frozen(&self, node: usize, frozen: bool) {
-        let text = self.update(|builder| builder.set_frozen(node, frozen, now_ms()));
+        let text = self.update(|builder| builder.set_frozen(node, frozen, self.now_ms()));
         tracing::info!("{text}");
     }
 
@@ -272,7 +295,7 @@ impl Cluster {
     pub(crate) fn record_action(&self, node: usize, action: &GatewayAction) {
         tracing::info!(
             "{}",
-            self.update(|builder| builder.record_action(node, action, now_ms()))
+            self.update(|builder| builder.record_action(node, action, self.now_ms()))
         );
     }
 
@@ -302,7 +325,7 @@ impl Cluster {
     /// Sends all due changes to the browsers. The caller must keep `builder` locked meanwhile. Otherwise, a browser that
     /// connects now could get a change twice.
     fn publish(&self, builder: &mut ViewBuilder) {
-        let Some((seq, at_ms, change)) = builder.take_due(Instant::now(), now_ms()) else {
+        let Some((seq, at_ms, change)) = builder.take_due(Instant::now(), self.now_ms()) else {
             return;
         };
         if self.inner.changes.receiver_count() > 0 {

@@ -234,7 +234,7 @@ impl Gateway {
     }
 
     /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
-    /// machine and sends the result there.
+    /// machine and sends the result there. Cancels `closing` itself if it is [locked out](node_login::await_lockout).
     pub(crate) async fn run(
         self,
         closing: CancellationToken,
@@ -242,6 +242,7 @@ impl Gateway {
     ) {
         let (connections, of_users) = self.connections(&closing);
         let cluster = Cluster::new(&self.config);
+        let recordings = crate::recording::Recordings::start(&cluster);
         let data_root = self.launcher.data_root.clone();
         let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
         notices.start(cluster.ids(), &closing);
@@ -283,13 +284,14 @@ impl Gateway {
         });
         let state = request::GatewayState {
             app_figures,
+            recordings,
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),
             notices,
             commit: self.commit,
             goals: goals.clone(),
             player: player.clone(),
-            cluster,
+            cluster: cluster.clone(),
             supervisor: supervisor.clone(),
             messages,
             data_root,
@@ -315,7 +317,9 @@ impl Gateway {
             // The receiver is gone only during a shutdown.
             let _ = tell.send(started);
         }
-        closing.cancelled().await;
+        let lockout = node_login::await_lockout(|| cluster.lockout(), || supervisor.has_own_nodes());
+        closing.run_until_cancelled(lockout).await;
+        closing.cancel();
         tokio::join!(player.end(), goals.ended());
         let nodes = async {
             // The nodes must first learn that the workers on sockets keep their jobs.

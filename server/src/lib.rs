@@ -10,6 +10,7 @@
 //! | [`node_events`] | reads the event stream of every node |
 //! | [`cluster`] | keeps the view of the whole cluster |
 //! | [`trace`] | keeps the nodes' trace events, and tells from them the way of a message and the steps of an election |
+//! | [`recording`] | keeps the view's last ten minutes, for rewinding and saving |
 //! | [`activity`], [`invariants`] | keep each node's recent times, and check the nodes' reports against each other |
 //! | [`messages`] | publishes and reads messages through the client library |
 //! | [`feeds`] | reads each topic once for all sockets and event streams |
@@ -57,6 +58,7 @@ mod own_cluster;
 mod people;
 mod program;
 mod reach;
+mod recording;
 mod reports;
 mod request;
 mod sample;
@@ -68,4 +70,6 @@ mod trends;
 mod worker;
 mod ws;
 
+#[doc(hidden)]
+pub use cluster::Observer;
 pub use program::main;

@@ -35,6 +35,7 @@ pub(crate) struct GatewayState {
     pub(crate) commit: &'static str,
 
     pub(crate) cluster: Cluster,
+    pub(crate) recordings: crate::recording::Recordings,
     pub(crate) supervisor: Supervisor,
     pub(crate) messages: Messages,
     /// `None` without `--app-port`.

@@ -19,6 +19,7 @@ pub mod log_match;
 pub mod message;
 pub mod node_state;
 pub mod preview;
+pub mod recording;
 pub mod role;
 pub mod search;
 pub mod service;

@@ -6,7 +6,7 @@
 mod tests;
 mod wire;
 
-use std::collections::{HashMap, VecDeque};
+use std::{borrow::Borrow, collections::VecDeque};
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::{
@@ -287,25 +287,7 @@ impl ClusterView {
     /// Drops old trace events until at most `events` remain, and among them at most `beats` repeated requests. Nodes
     /// with many events lose more of them than nodes with few.
     pub fn keep_newest_trace(&mut self, events: usize, beats: usize) {
-        for is_limited in [is_repeated, is_read] {
-            let count = self.trace.iter().filter(|event| is_limited(event)).count();
-            let mut excess = count.saturating_sub(beats);
-            self.trace.retain(|event| {
-                let drop = excess > 0 && is_limited(event);
-                excess -= usize::from(drop);
-                !drop
-            });
-        }
-        if self.trace.len() > events {
-            let mut excess = excess_per_node(&self.trace, events);
-            self.trace.retain(|event| match excess.get_mut(&event.node) {
-                Some(excess) if *excess > 0 => {
-                    *excess -= 1;
-                    false
-                }
-                _ => true,
-            });
-        }
+        keep_newest(&mut self.trace, events, beats);
     }
 
     pub fn node(&self, id: &str) -> Option<&NodeView> {
@@ -322,17 +304,39 @@ impl ClusterView {
     }
 }
 
-/// Returns how many events each node must lose, so that at most `bound` remain in total. Nodes with few events lose
-/// none.
-fn excess_per_node(trace: &VecDeque<TraceEvent>, bound: usize) -> HashMap<String, usize> {
-    let mut counts: HashMap<String, usize> = HashMap::new();
-    for event in trace {
-        match counts.get_mut(&event.node) {
-            Some(count) => *count += 1,
-            None => _ = counts.insert(event.node.clone(), 1),
+/// Does the work of [`ClusterView::keep_newest_trace`], on events or on references to them.
+pub(crate) fn keep_newest<E: Borrow<TraceEvent>>(trace: &mut VecDeque<E>, events: usize, beats: usize) {
+    for is_limited in [is_repeated, is_read] {
+        let count = trace.iter().filter(|event| is_limited((*event).borrow())).count();
+        let mut excess = count.saturating_sub(beats);
+        if excess > 0 {
+            trace.retain(|event| {
+                let drop = excess > 0 && is_limited(event.borrow());
+                excess -= usize::from(drop);
+                !drop
+            });
         }
     }
-    let mut ascending: Vec<usize> = counts.values().copied().collect();
+    if trace.len() > events {
+        let mut excess = excess_per_node(trace.iter().map(Borrow::borrow), events);
+        trace.retain(|event| {
+            let own = (excess.iter_mut()).find(|(node, excess)| *excess > 0 && *node == event.borrow().node);
+            own.map(|(_, excess)| *excess -= 1).is_none()
+        });
+    }
+}
+
+/// Returns how many events each node must lose, so that at most `bound` remain in total. Nodes with few events lose
+/// none.
+fn excess_per_node<'a>(trace: impl Iterator<Item = &'a TraceEvent>, bound: usize) -> Vec<(String, usize)> {
+    let mut counts: Vec<(String, usize)> = Vec::new();
+    for event in trace {
+        match counts.iter_mut().find(|(node, _)| *node == event.node) {
+            Some((_, count)) => *count += 1,
+            None => counts.push((event.node.clone(), 1)),
+        }
+    }
+    let mut ascending: Vec<usize> = counts.iter().map(|(_, count)| *count).collect();
     sort_by_key(&mut ascending, |value| *value);
     let (mut room, mut share) = (bound, 0);
     for (place, count) in ascending.iter().enumerate() {
@@ -342,10 +346,9 @@ fn excess_per_node(trace: &VecDeque<TraceEvent>, bound: usize) -> HashMap<String
         }
         room -= count;
     }
-    counts.retain(|_, count| {
+    for (_, count) in &mut counts {
         *count = count.saturating_sub(share);
-        *count > 0
-    });
+    }
     counts
 }
 

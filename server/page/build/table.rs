@@ -42,8 +42,8 @@ impl Table {
     pub(crate) fn add(&mut self, url: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let content_type = content_type(url)?;
         let mut compressed = Vec::new();
-        // The font format is compressed already.
-        if !content_type.starts_with("font/") {
+        // Fonts and recordings are compressed already.
+        if !matches!(content_type, "font/woff2" | "application/octet-stream") {
             // The best quality takes half a minute for all files, so a debug build keeps it for the first page's code.
             let is_best =
                 env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
@@ -90,6 +90,7 @@ fn content_type(url: &str) -> anyhow::Result<&'static str> {
         Some("svg") => "image/svg+xml",
         Some("txt") => "text/plain; charset=utf-8",
         Some("wasm") => "application/wasm",
+        Some("wiber") => "application/octet-stream",
         Some("woff2") => "font/woff2",
         _ => bail!("the content type of {url} is unknown: add it to server/page/build/table.rs"),
     })

@@ -4,7 +4,7 @@
 use wiber_api::{activity::ActivityReport, invariants::InvariantsReport};
 use wiber_protocol::{event::TraceBatch, status::NodeStatus};
 
-use super::{Cluster, now_ms};
+use super::Cluster;
 use crate::{activity::History, invariants::Checker};
 
 #[derive(Default)]
@@ -31,12 +31,12 @@ impl Cluster {
     }
 
     pub(crate) fn activity(&self) -> ActivityReport {
-        self.inner.evidence.lock().history.report(now_ms())
+        self.inner.evidence.lock().history.report(self.now_ms())
     }
 
     /// Evaluates a status, and returns it without the fields that browsers do not need.
     pub(super) fn examine_status(&self, node: usize, mut status: NodeStatus) -> NodeStatus {
-        let at_ms = now_ms();
+        let at_ms = self.now_ms();
         let (alarms, slow_flush_us) = {
             let Evidence { checker, history } = &mut *self.inner.evidence.lock();
             history.status(node, &status, at_ms);
@@ -67,6 +67,6 @@ impl Cluster {
 
     fn raise_alarm(&self, term: u64, text: String) {
         tracing::error!("{text}");
-        self.update(|builder| builder.add_alarm(term, text, now_ms()));
+        self.update(|builder| builder.add_alarm(term, text, self.now_ms()));
     }
 }

@@ -131,8 +131,9 @@ impl Archive {
                 event: Arc::new(event.clone()),
             });
         }
-        let expired =
-            |queue: &VecDeque<ArchivedEvent>| queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US);
+        let expired = |queue: &VecDeque<ArchivedEvent>| {
+            queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US)
+        };
         for _ in 0..expired(&self.recent).max(self.recent.len().saturating_sub(RECENT_EVENTS)) {
             self.thin_oldest();
         }
@@ -217,11 +218,15 @@ impl Archive {
             .flatten()
     }
 
-    /// Returns the last ten minutes in cluster time, by the median of the nodes' clocks.
-    fn last_ten_minutes(&self, now_us: i64) -> RangeInclusive<i64> {
+    /// Returns the cluster time, by the median of the nodes' clocks.
+    pub(crate) fn cluster_us(&self, now_us: i64) -> i64 {
         let mut ahead: Vec<i64> = self.sources.values().map(|source| source.ahead_us).collect();
         ahead.sort_unstable();
-        let cluster_us = now_us + ahead.get(ahead.len() / 2).unwrap_or(&0);
+        now_us + ahead.get(ahead.len() / 2).unwrap_or(&0)
+    }
+
+    fn last_ten_minutes(&self, now_us: i64) -> RangeInclusive<i64> {
+        let cluster_us = self.cluster_us(now_us);
         cluster_us - KEEP_US..=cluster_us + WINDOW_US
     }
 

@@ -9,10 +9,11 @@ mod opening;
 mod tests;
 mod voting;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use wiber_api::{
     election::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
+    recording::MAX_ELECTIONS,
     words::list,
 };
 use wiber_protocol::event::{EventKind, RpcKind};
@@ -22,13 +23,14 @@ use super::Excerpt;
 
 /// Maximum number of elections in the list. Those closest to the shown one are listed.
 const MAX_LISTED: usize = 24;
+/// A period also gets the elections this soon after its end, because the gateway only estimates the cluster time.
+const MARGIN_US: i64 = 5_000_000;
 
 impl Excerpt {
-    /// Returns the election of `term`, or the newest one. While a node leads, failed pre-votes do not count as the newest.
-    pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
-        let events = self.events();
+    /// Returns the time of each term's election: first those with a vote, then also those with only failed pre-votes.
+    fn election_times(&self) -> [BTreeMap<u64, i64>; 2] {
         let (mut voted, mut known) = (BTreeMap::new(), BTreeMap::new());
-        for event in events.iter().filter(|event| event.term > 0) {
+        for event in self.events.iter().filter(|event| event.term > 0) {
             if event.kind == EventKind::Vote {
                 voted.entry(event.term).or_insert(event.corrected_us);
             } else if event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::PreVote)
@@ -38,6 +40,26 @@ impl Excerpt {
             }
         }
         known.extend(&voted);
+        [voted, known]
+    }
+
+    /// Returns the elections of a period in cluster time and the last one before it, oldest first.
+    pub(crate) fn stories(&self, period_us: &RangeInclusive<i64>) -> Vec<ElectionStory> {
+        let [_, mut known] = self.election_times();
+        known.retain(|_, at_us| *at_us <= period_us.end().saturating_add(MARGIN_US));
+        let wanted = known.values().filter(|at_us| *at_us >= period_us.start()).count() + 1;
+        let terms = known
+            .keys()
+            .skip(known.len().saturating_sub(wanted.min(MAX_ELECTIONS)));
+        terms
+            .filter_map(|term| self.election(Some(*term), true).story)
+            .collect()
+    }
+
+    /// Returns the election of `term`, or the newest one. While a node leads, failed pre-votes do not count as the newest.
+    pub(crate) fn election(&self, term: Option<u64>, has_leader: bool) -> ElectionTrace {
+        let events = self.events();
+        let [voted, known] = self.election_times();
         let term = term.or(if has_leader { &voted } else { &known }
             .keys()
             .next_back()
@@ -50,7 +72,8 @@ impl Excerpt {
         let shown = term.and_then(|term| known.get_key_value(&term)).map(result);
         let later = term.map_or(0, |term| known.range(term..).count());
         ElectionTrace {
-            story: shown.and_then(|shown| story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)),
+            story: shown
+                .and_then(|shown| story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)),
             elections: known
                 .iter()
                 .rev()

@@ -33,6 +33,7 @@ mod processes;
 mod queue_jobs;
 mod queues;
 mod reach;
+mod recording;
 mod records;
 mod refusals;
 mod rendering;

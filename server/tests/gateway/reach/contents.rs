@@ -5,12 +5,14 @@ use std::{collections::BTreeSet, path::Path, process::Command};
 
 use rustix::process::Signal;
 use serde_json::json;
+use wiber_api::recording::Recording;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::{ask_as, bearer, output_of, roles::table};
 use crate::{
     home::Home,
     http::Answer,
+    recording::frames,
     socket::upgrade,
     steps::Run,
     topics::{batch, call},
@@ -223,7 +225,12 @@ fn search_answers(home: &Home, role: &str, secrets: &[&str]) {
             answers[0].text()
         );
         for answer in answers {
-            check(path, answer.text());
+            if let Ok(file) = Recording::open(answer.body.clone()) {
+                check(path, &format!("{:?} {:?}", file.about(), file.moments()));
+                frames(&file).for_each(|frame| check(path, &format!("{frame:?}")));
+            } else {
+                check(path, answer.text());
+            }
         }
     }
     // `/live/page` sends a part of the same view as `/live/cluster`.

@@ -1,0 +1,132 @@
+//! A block: a snapshot and the changes after it. Its size bounds the work of a jump.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize, Serializer, ser::SerializeSeq as _};
+use wiber_protocol::event::{RpcMessage, TraceEvent};
+
+use super::{
+    MomentKind,
+    file::{BlockEntry, checksum, deflate},
+    limits,
+};
+use crate::{invariants::InvariantsReport, live::codec::PageFrame};
+
+/// A block ends when the JSON of its changes has this size. A snapshot with a full trace adds about 300 KB.
+const FULL_BYTES: usize = 400_000;
+
+/// One frame in a block.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Line {
+    /// The snapshot or the change, without its trace events.
+    pub feed: PageFrame,
+    #[serde(serialize_with = "as_rows")]
+    pub trace: Vec<TraceEvent>,
+    /// The checks, with a snapshot or if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checks: Option<InvariantsReport>,
+}
+
+fn as_rows<S: Serializer>(events: &[TraceEvent], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(events.iter().map(Row))
+}
+
+/// A trace event as an array of its fields, which halves the text that a jump parses. Serde reads a struct from such an
+/// array, so a new field of [`TraceEvent`] must come last and have a default.
+struct Row<'a>(&'a TraceEvent);
+
+impl Serialize for Row<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let TraceEvent {
+            node,
+            seq,
+            epoch,
+            lamport,
+            ts_us,
+            corrected_us,
+            kind,
+            peer,
+            rpc,
+            term,
+            log_index,
+            records,
+            detail,
+            topic,
+            offset,
+            first_index,
+            record_lamports,
+            ballot,
+        } = self.0;
+        let rpc = &rpc.as_ref().map(|RpcMessage { kind, id, leg }| (kind, id, leg));
+        let mut row = serializer.serialize_seq(None)?;
+        macro_rules! put {
+            ($($field:ident)*) => { $(row.serialize_element($field)?;)* };
+        }
+        put!(node seq epoch lamport ts_us corrected_us kind peer rpc term);
+        put!(log_index records detail topic offset first_index record_lamports ballot);
+        row.end()
+    }
+}
+
+/// What the head of a file says about a frame.
+#[derive(Clone, Default)]
+pub(super) struct Summary {
+    pub at_ms: i64,
+    pub moment: Option<(MomentKind, String)>,
+    pub is_thinned: bool,
+    pub follows_gap: bool,
+}
+
+/// The block that is being written.
+#[derive(Default)]
+pub(super) struct OpenBlock {
+    json: Vec<u8>,
+    snapshot_bytes: usize,
+    pub frames: Vec<Summary>,
+}
+
+impl OpenBlock {
+    pub(super) fn push(&mut self, line: &Line, summary: Summary) {
+        serde_json::to_writer(&mut self.json, line).expect("a frame has no maps");
+        self.json.push(b'\n');
+        if self.frames.is_empty() {
+            self.snapshot_bytes = self.json.len();
+        }
+        self.frames.push(summary);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.frames.len() >= limits::BLOCK_FRAMES || self.json.len() >= self.snapshot_bytes + FULL_BYTES
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.json.clear();
+        self.frames.clear();
+    }
+
+    pub(super) fn packed(&self) -> Block {
+        let bytes: Arc<[u8]> = deflate(&self.json).into();
+        Block {
+            entry: BlockEntry {
+                frames: self.frames.len(),
+                bytes: bytes.len(),
+                checksum: checksum(&bytes),
+            },
+            bytes,
+            frames: self.frames.clone(),
+        }
+    }
+}
+
+/// A compressed block.
+pub(super) struct Block {
+    pub entry: BlockEntry,
+    pub bytes: Arc<[u8]>,
+    pub frames: Vec<Summary>,
+}
+
+impl Block {
+    pub(super) fn end_ms(&self) -> i64 {
+        self.frames.last().expect("a block begins with a snapshot").at_ms
+    }
+}

@@ -1,0 +1,87 @@
+//! Computes the view at any frame, with the same code that applies the live feed.
+
+use std::{collections::VecDeque, mem::take};
+
+use super::{Recording, Refusal, block::Line, file::inflate, limits, validation};
+use crate::{
+    invariants::InvariantsReport,
+    view::{ClusterView, LiveFrame, TRACE_BEATS, TRACE_EVENTS, keep_newest},
+};
+
+const MISSING: Refusal = Refusal::Damaged("a frame is missing");
+
+/// What a page shows at one frame.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Frame {
+    pub view: ClusterView,
+    /// The answer of `GET /api/invariants` at that time, if it was recorded.
+    pub checks: Option<InvariantsReport>,
+}
+
+/// A position in a recording. It keeps one decoded block, so a step costs less than a jump.
+#[derive(Default)]
+pub struct Cursor {
+    /// The block from which `lines` were decoded.
+    packed: Vec<u8>,
+    lines: Vec<Line>,
+    /// The number of `lines` that `frame` includes.
+    applied: usize,
+    frame: Frame,
+}
+
+impl Cursor {
+    /// Returns the frame with this number, or the last frame for a higher number. Refuses a frame that no gateway can have
+    /// written.
+    pub fn seek(&mut self, recording: &Recording, frame: usize) -> Result<&Frame, Refusal> {
+        let (packed, place) = recording.locate(frame);
+        if self.packed != packed {
+            (self.lines, self.packed, self.applied) = (decode(packed)?, packed.to_vec(), 0);
+        }
+        // After an error, the next call starts again from the snapshot.
+        let mut applied = take(&mut self.applied);
+        if applied == 0 || applied > place + 1 {
+            (applied, self.frame) = (0, Frame::default());
+        }
+        self.frame
+            .apply(self.lines.get(applied..=place).ok_or(MISSING)?)?;
+        validation::check_frame(&self.frame.view, self.frame.checks.as_ref())?;
+        self.applied = place + 1;
+        Ok(&self.frame)
+    }
+}
+
+impl Frame {
+    fn apply(&mut self, lines: &[Line]) -> Result<(), Refusal> {
+        // Each change moves the whole trace. Moving references is much faster.
+        let before = take(&mut self.view.trace);
+        let mut trace: VecDeque<_> = before.iter().collect();
+        for line in lines {
+            validation::check_line(line, &self.view)?;
+            trace.extend(&line.trace);
+            match line.feed.clone().completed(&self.view) {
+                LiveFrame::Snapshot { view } => self.view = view,
+                LiveFrame::Change { seq, at_ms, change } => {
+                    self.view.apply(seq, at_ms, change).map_err(|_| MISSING)?;
+                    keep_newest(&mut trace, TRACE_EVENTS, TRACE_BEATS);
+                }
+            }
+            self.checks = line.checks.clone().or(self.checks.take());
+        }
+        self.view.trace = trace.into_iter().cloned().collect();
+        Ok(())
+    }
+}
+
+fn decode(packed: &[u8]) -> Result<Vec<Line>, Refusal> {
+    let mut lines = Vec::new();
+    for json in inflate(packed)?.lines().take(limits::BLOCK_FRAMES) {
+        let line: Line =
+            serde_json::from_str(json).map_err(|_| Refusal::Damaged("a frame cannot be read"))?;
+        if lines.is_empty() != matches!(line.feed.frame, LiveFrame::Snapshot { .. }) {
+            return Err(MISSING);
+        }
+        lines.push(line);
+    }
+    validation::check_lanes(&lines)?;
+    Ok(lines)
+}

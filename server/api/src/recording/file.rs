@@ -1,0 +1,93 @@
+//! The layout of a file.
+//!
+//! | part | form |
+//! |---|---|
+//! | first line | `wiber-recording 1`, with the version |
+//! | the head's size and checksum | 4 bytes each, little-endian |
+//! | [`Head`] | JSON, deflated (RFC 1951) |
+//! | blocks | one line of JSON for each frame, deflated |
+//!
+//! The checksums are Adler-32 of the deflated bytes, so opening finds damage without inflating a block.
+
+use std::sync::Arc;
+
+use miniz_oxide::{deflate::compress_to_vec, inflate::decompress_to_vec_with_limit, mz_adler32_oxide};
+use serde::{Deserialize, Serialize};
+
+use super::{About, Mark, Moment, Refusal, VERSION, limits};
+
+pub(super) const MAGIC: &str = "wiber-recording ";
+
+/// All that a page needs before it shows a frame.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub about: About,
+    pub times_ms: Vec<i64>,
+    pub moments: Vec<Moment>,
+    pub marks: Vec<Mark>,
+    pub blocks: Vec<BlockEntry>,
+    /// The number of frames in the first block that lie before the saved stretch.
+    pub skipped: usize,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct BlockEntry {
+    pub frames: usize,
+    pub bytes: usize,
+    pub checksum: u32,
+}
+
+impl Head {
+    /// Lists the `blocks` that hold this head's frames, which begin at their frame `first`. Returns their contents.
+    pub(super) fn choose<B>(
+        &mut self,
+        first: usize,
+        blocks: impl Iterator<Item = (BlockEntry, B)>,
+    ) -> Vec<B> {
+        let (mut start, mut contents) = (0, Vec::new());
+        for (entry, content) in blocks {
+            if start < first + self.times_ms.len() && first < start + entry.frames {
+                self.skipped += first.saturating_sub(start);
+                self.blocks.push(entry);
+                contents.push(content);
+            }
+            start += entry.frames;
+        }
+        contents
+    }
+}
+
+/// A file in parts. It shares the blocks with its recorder.
+pub struct Saved {
+    pub head: Vec<u8>,
+    pub blocks: Vec<Arc<[u8]>>,
+}
+
+impl Saved {
+    pub(super) fn new(head: &Head, blocks: Vec<Arc<[u8]>>) -> Self {
+        let packed = deflate(&serde_json::to_vec(head).expect("the head has no maps"));
+        let size = u32::try_from(packed.len()).expect("the ring bounds the head");
+        let mut head = format!("{MAGIC}{VERSION}\n").into_bytes();
+        head.extend(size.to_le_bytes());
+        head.extend(checksum(&packed).to_le_bytes());
+        head.extend(packed);
+        Self { head, blocks }
+    }
+
+    pub fn into_bytes(self) -> Vec<u8> {
+        [self.head, self.blocks.concat()].concat()
+    }
+}
+
+pub(super) fn checksum(bytes: &[u8]) -> u32 {
+    mz_adler32_oxide(1, bytes)
+}
+
+pub(super) fn deflate(json: &[u8]) -> Vec<u8> {
+    compress_to_vec(json, 2)
+}
+
+pub(super) fn inflate(packed: &[u8]) -> Result<String, Refusal> {
+    let json = decompress_to_vec_with_limit(packed, limits::JSON_BYTES).ok();
+    (json.and_then(|json| String::from_utf8(json).ok())).ok_or(Refusal::Damaged("a part cannot be unpacked"))
+}

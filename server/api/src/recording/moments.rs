@@ -1,0 +1,116 @@
+//! Finds the events that matter, between which a player jumps.
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::status::{Fault, FaultKind, Standing};
+
+use crate::{
+    injected::{describe, faults_of},
+    view::{ClusterEvent, ClusterView},
+};
+
+/// A longer text is cut, so that the head of a file stays small.
+const TEXT_BYTES: usize = 240;
+
+/// An event that matters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moment {
+    /// The first frame that shows the event.
+    pub frame: usize,
+    pub kind: MomentKind,
+    pub text: String,
+}
+
+/// What happened at a moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MomentKind {
+    /// A node began to lead.
+    Leader,
+    /// The leader stepped down, and no other node leads yet.
+    NoLeader,
+    /// A node stopped reporting.
+    Down,
+    /// A node began to report.
+    Up,
+    /// A fault was injected or healed.
+    Fault,
+    /// A node's membership changed.
+    Members,
+    /// The list *What happened* got another alarm.
+    Alarm,
+}
+
+/// The facts of a view whose changes matter.
+pub(super) struct Outline {
+    leader: Option<(String, u64)>,
+    nodes: Vec<(String, bool, Standing)>,
+    faults: Vec<Fault>,
+}
+
+impl Outline {
+    pub(super) fn of(view: &ClusterView) -> Self {
+        Self {
+            leader: (view.leader()).and_then(|node| Some((node.id.clone(), node.status.as_ref()?.term))),
+            nodes: (view
+                .nodes
+                .iter()
+                .map(|node| (node.id.clone(), node.live, node.standing)))
+            .collect(),
+            faults: view.nodes.iter().flat_map(faults_of).collect(),
+        }
+    }
+
+    /// Returns the most important change since `before`. `events` are the new lines of *What happened*.
+    pub(super) fn moment_since(
+        &self,
+        before: &Self,
+        events: &[ClusterEvent],
+    ) -> Option<(MomentKind, String)> {
+        let is_new_leader = self.leader != before.leader;
+        if let Some((id, term)) = self.leader.as_ref().filter(|_| is_new_leader) {
+            return Some((MomentKind::Leader, format!("{id} leads term {term}.")));
+        }
+        (self.node_change(before))
+            .or_else(|| is_new_leader.then(|| (MomentKind::NoLeader, "No node leads.".to_owned())))
+            .or_else(|| Some((MomentKind::Fault, describe(&self.fault_change(before)?) + ".")))
+            .or_else(|| {
+                let text = &events.iter().find(|event| event.alarm)?.text;
+                let (start, rest) = text.split_at(text.floor_char_boundary(TEXT_BYTES));
+                Some((
+                    MomentKind::Alarm,
+                    [start, if rest.is_empty() { "" } else { "…" }].concat(),
+                ))
+            })
+    }
+
+    fn node_change(&self, before: &Self) -> Option<(MomentKind, String)> {
+        self.nodes.iter().find_map(|(id, is_live, standing)| {
+            let (_, was_live, stood) = before.nodes.iter().find(|node| node.0 == *id)?;
+            let (kind, text) = match (was_live, is_live, standing) {
+                (true, false, _) => (MomentKind::Down, "stops reporting"),
+                (false, true, _) => (MomentKind::Up, "is up"),
+                _ if stood == standing || *stood == Standing::Unknown => return None,
+                (_, _, Standing::Voter) => (MomentKind::Members, "becomes a voter"),
+                (_, _, Standing::Learner) => (MomentKind::Members, "becomes a learner"),
+                (_, _, Standing::Unknown) => return None,
+                _ => (MomentKind::Members, "no longer takes part"),
+            };
+            Some((kind, format!("{id} {text}.")))
+        })
+    }
+
+    fn fault_change(&self, before: &Self) -> Option<Fault> {
+        // The amount of a drifting clock changes all the time.
+        let is_same = |one: &Fault, other: &Fault| {
+            one == other || ([one.kind, other.kind] == [FaultKind::Clock; 2] && one.node == other.node)
+        };
+        let only_in = |these: &[Fault], those: &[Fault]| {
+            (these
+                .iter()
+                .find(|one| !those.iter().any(|other| is_same(one, other))))
+            .cloned()
+        };
+        only_in(&self.faults, &before.faults)
+            .or_else(|| only_in(&before.faults, &self.faults).map(|healed| Fault { amount: 0, ..healed }))
+    }
+}

@@ -1,0 +1,103 @@
+//! Opens a file, and finds its blocks.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use super::{
+    About, MAX_FILE_BYTES, Moment, Recording, Refusal, VERSION,
+    file::{BlockEntry, Head, MAGIC, Saved, checksum, inflate},
+    validation::{check_head, require},
+};
+
+const CUT_OFF: Refusal = Refusal::Damaged("its end is missing");
+
+impl Recording {
+    /// Checks the version, the head and all checksums. A [`Cursor`](super::Cursor) checks the frames that it decodes.
+    pub fn open(bytes: Vec<u8>) -> Result<Self, Refusal> {
+        if bytes.len() > MAX_FILE_BYTES {
+            return Err(Refusal::TooLarge);
+        }
+        let mut rest = after_version(&bytes)?;
+        let (size, sum) = (take_number(&mut rest)?, take_number(&mut rest)?);
+        let json = inflate(take_checked(&mut rest, size as usize, sum)?)?;
+        let head: Head =
+            serde_json::from_str(&json).map_err(|_| Refusal::Damaged("its list of frames cannot be read"))?;
+        check_head(&head)?;
+        let blocks_at = bytes.len() - rest.len();
+        for block in &head.blocks {
+            take_checked(&mut rest, block.bytes, block.checksum)?;
+        }
+        require(rest.is_empty(), "other data follows its end")?;
+        Ok(Self {
+            head,
+            bytes,
+            blocks_at,
+        })
+    }
+
+    /// Returns the file of these frames, with all elections and without a lesson. It has at least one frame.
+    pub fn cut(&self, frames: RangeInclusive<usize>) -> Vec<u8> {
+        let (first, last) = frames.into_inner();
+        let last = last.min(self.last_frame());
+        let first = first.min(last);
+        let times_ms = self.times_ms();
+        let moments = (self.moments().iter()).filter(|moment| (first..=last).contains(&moment.frame));
+        let marks = (self.marks().iter())
+            .filter(|mark| mark.to_ms >= times_ms[first] && mark.from_ms <= times_ms[last]);
+        let mut head = Head {
+            about: About {
+                lesson: None,
+                ..self.about().clone()
+            },
+            times_ms: times_ms[first..=last].to_vec(),
+            moments: moments
+                .map(|moment| Moment {
+                    frame: moment.frame - first,
+                    ..moment.clone()
+                })
+                .collect(),
+            marks: marks.copied().collect(),
+            ..Head::default()
+        };
+        let blocks = head.choose(first + self.head.skipped, self.blocks());
+        Saved::new(&head, blocks.into_iter().map(Arc::from).collect()).into_bytes()
+    }
+
+    fn blocks(&self) -> impl Iterator<Item = (BlockEntry, &[u8])> {
+        let mut rest = &self.bytes[self.blocks_at..];
+        (self.head.blocks.iter()).map_while(move |entry| Some((*entry, rest.split_off(..entry.bytes)?)))
+    }
+
+    /// Returns the block that holds `frame`, and the frame's position in it.
+    pub(super) fn locate(&self, frame: usize) -> (&[u8], usize) {
+        let mut place = frame.min(self.last_frame()) + self.head.skipped;
+        for (block, packed) in self.blocks() {
+            if place < block.frames {
+                return (packed, place);
+            }
+            place -= block.frames;
+        }
+        unreachable!("`open` has checked that the blocks hold all frames")
+    }
+}
+
+fn after_version(bytes: &[u8]) -> Result<&[u8], Refusal> {
+    let rest = (bytes.strip_prefix(MAGIC.as_bytes())).ok_or(Refusal::NotARecording)?;
+    let end = rest.iter().position(|byte| *byte == b'\n').ok_or(CUT_OFF)?;
+    match str::from_utf8(&rest[..end]).map(str::parse) {
+        Ok(Ok(VERSION)) => Ok(&rest[end + 1..]),
+        Ok(Ok(version)) if version > VERSION => Err(Refusal::Newer(version)),
+        _ => Err(Refusal::Damaged("its version cannot be read")),
+    }
+}
+
+fn take_number(rest: &mut &[u8]) -> Result<u32, Refusal> {
+    let (number, after) = rest.split_first_chunk().ok_or(CUT_OFF)?;
+    *rest = after;
+    Ok(u32::from_le_bytes(*number))
+}
+
+fn take_checked<'a>(rest: &mut &'a [u8], size: usize, sum: u32) -> Result<&'a [u8], Refusal> {
+    let part = rest.split_off(..size).ok_or(CUT_OFF)?;
+    require(checksum(part) == sum, "a checksum is wrong")?;
+    Ok(part)
+}

@@ -1,0 +1,186 @@
+//! Turns the live feed into frames. Does no I/O and reads no clock.
+//!
+//! Every change becomes one frame. Like a page, a frame lacks the nodes' lists of topics and groups. Only trace events are
+//! ever thinned: they are kept in short complete stretches, so that arrows keep both ends.
+
+use std::{mem::take, ops::RangeInclusive};
+
+use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
+
+use super::{
+    About, Saved,
+    block::{Line, Summary},
+    moments::Outline,
+    ring::Ring,
+};
+use crate::{
+    invariants::InvariantsReport,
+    live::codec::PageFrame,
+    view::{Change, ClusterView, HEARTBEAT_MS, LiveFrame, NodeView, SequenceGap},
+};
+
+/// After this many trace events of a window, only those of elections and faults are kept. A moment begins a new window.
+const WINDOW_EVENTS: usize = 2_000;
+const WINDOW_MS: i64 = 5_000;
+/// A longer time between two frames is a gap.
+const GAP_MS: i64 = 10 * HEARTBEAT_MS.cast_signed();
+
+/// Records the last ten minutes of a feed.
+pub struct Recorder {
+    view: ClusterView,
+    checks: Option<InvariantsReport>,
+    has_new_checks: bool,
+    window_from_ms: i64,
+    window_events: usize,
+    ring: Ring,
+}
+
+impl Recorder {
+    /// Begins with `view` as frame 0.
+    pub fn new(mut view: ClusterView) -> Self {
+        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        let at_ms = view.at_ms;
+        let mut recorder = Self {
+            view,
+            checks: None,
+            has_new_checks: false,
+            window_from_ms: at_ms,
+            window_events: 0,
+            ring: Ring::default(),
+        };
+        recorder.push_snapshot(Summary {
+            at_ms,
+            ..Summary::default()
+        });
+        recorder
+    }
+
+    /// Returns the view at the newest frame.
+    pub fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
+    /// Returns the number of the newest frame in a file of everything, while that is less than ten minutes.
+    pub fn last_frame(&self) -> usize {
+        self.ring.frame_count() - 1
+    }
+
+    /// Sets the checks from the next frame on.
+    pub fn set_checks(&mut self, checks: InvariantsReport) {
+        self.has_new_checks |= self.checks.as_ref() != Some(&checks);
+        self.checks = Some(checks);
+    }
+
+    /// Adds a frame. After an error, call [`Self::resume`].
+    pub fn change(&mut self, seq: u64, at_ms: i64, mut change: Change) -> Result<(), SequenceGap> {
+        change.nodes.iter_mut().for_each(NodeView::drop_lists);
+        let is_thinned = self.thin(&mut change.trace, at_ms);
+        let (before, before_ms) = (Outline::of(&self.view), self.view.at_ms);
+        let mut stored = change.clone();
+        let same_tail = self.drop_same_tails(&mut stored);
+        self.view.apply(seq, at_ms, change)?;
+        self.follow_clock(before_ms);
+        let moment = Outline::of(&self.view).moment_since(&before, &stored.cluster_events);
+        if moment.is_some() {
+            (self.window_from_ms, self.window_events) = (at_ms, 0);
+        }
+        let summary = Summary {
+            at_ms,
+            moment,
+            is_thinned,
+            follows_gap: at_ms - before_ms > GAP_MS,
+        };
+        if self.ring.open.is_full() {
+            self.ring.seal();
+            self.push_snapshot(summary);
+        } else {
+            let line = Line {
+                trace: take(&mut stored.trace),
+                feed: PageFrame {
+                    frame: LiveFrame::Change {
+                        seq,
+                        at_ms,
+                        change: stored,
+                    },
+                    same_tail,
+                },
+                checks: self.checks.clone().filter(|_| take(&mut self.has_new_checks)),
+            };
+            self.ring.open.push(&line, summary);
+        }
+        Ok(())
+    }
+
+    /// Goes on from `view` after changes were missed, and marks the gap.
+    pub fn resume(&mut self, mut view: ClusterView) {
+        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        let before = std::mem::replace(&mut self.view, view);
+        self.follow_clock(before.at_ms);
+        self.ring.seal();
+        self.push_snapshot(Summary {
+            at_ms: self.view.at_ms,
+            moment: Outline::of(&self.view).moment_since(&Outline::of(&before), &[]),
+            is_thinned: false,
+            follows_gap: true,
+        });
+    }
+
+    /// Returns the file of the frames that were current during `period_ms`, or `None` if none of them is kept.
+    pub fn save(&self, period_ms: RangeInclusive<i64>, about: About) -> Option<Saved> {
+        self.ring.save(&period_ms, about)
+    }
+
+    fn follow_clock(&mut self, before_ms: i64) {
+        if self.view.at_ms < before_ms {
+            self.ring.set_back(before_ms - self.view.at_ms);
+        }
+    }
+
+    fn push_snapshot(&mut self, summary: Summary) {
+        let line = Line {
+            trace: take(&mut self.view.trace).into(),
+            feed: PageFrame {
+                frame: LiveFrame::Snapshot {
+                    view: self.view.clone(),
+                },
+                same_tail: Vec::new(),
+            },
+            checks: self.checks.clone(),
+        };
+        self.ring.open.push(&line, summary);
+        self.view.trace = line.trace.into();
+    }
+
+    /// Returns whether it dropped any event.
+    fn thin(&mut self, trace: &mut Vec<TraceEvent>, at_ms: i64) -> bool {
+        if !(0..WINDOW_MS).contains(&(at_ms - self.window_from_ms)) {
+            (self.window_from_ms, self.window_events) = (at_ms, 0);
+        }
+        let count = trace.len();
+        if self.window_events >= WINDOW_EVENTS {
+            trace.retain(is_of_election_or_fault);
+        }
+        self.window_events += count;
+        trace.len() < count
+    }
+
+    /// Empties each tail that the view already has, and returns the names of those nodes.
+    fn drop_same_tails(&self, change: &mut Change) -> Vec<String> {
+        let drop_same = |node: &mut NodeView| {
+            let (old, new) = (self.view.node(&node.id)?.status.as_ref()?, node.status.as_mut()?);
+            (old.tail == new.tail).then(|| {
+                new.tail.clear();
+                node.id.clone()
+            })
+        };
+        change.nodes.iter_mut().filter_map(drop_same).collect()
+    }
+}
+
+fn is_of_election_or_fault(event: &TraceEvent) -> bool {
+    matches!(
+        (event.kind, event.rpc.as_ref().map(|rpc| rpc.kind)),
+        (EventKind::Role | EventKind::Vote | EventKind::Fault, _)
+            | (_, Some(RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer))
+    )
+}

@@ -1,0 +1,87 @@
+//! Records the feed of the cluster view, whether or not a page is open.
+//!
+//! The recorder subscribes like a browser, but before any frames are merged. It has a thread of its own, because
+//! compressing a block takes milliseconds. If it falls behind, it marks a gap; it never delays the view.
+
+use std::{ops::RangeInclusive, sync::Arc, thread};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::broadcast::{Receiver, error::RecvError},
+    task::{JoinError, spawn_blocking},
+};
+use wiber_api::{
+    recording::{About, KEPT_MS, Recorder, Saved},
+    view::LiveFrame,
+};
+
+use crate::cluster::{Cluster, now_ms};
+
+/// The last ten minutes of the cluster. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Recordings {
+    cluster: Cluster,
+    recorder: Arc<Mutex<Recorder>>,
+    /// Files are prepared one at a time, so that many requests cannot fill the blocking pool.
+    saving: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Recordings {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
+        let (view, changes) = cluster.subscribe();
+        let recordings = Self {
+            cluster: cluster.clone(),
+            recorder: Arc::new(Mutex::new(Recorder::new(view))),
+            saving: Arc::default(),
+        };
+        let own = recordings.clone();
+        // `./dev bench page` finds the thread by this name.
+        thread::Builder::new()
+            .name("recorder".into())
+            .spawn(move || own.record(changes))
+            .expect("the system can start a thread");
+        recordings
+    }
+
+    fn record(&self, mut changes: Receiver<Arc<LiveFrame>>) {
+        loop {
+            let frame = changes.blocking_recv().map(Arc::unwrap_or_clone);
+            let checks = self.cluster.invariants();
+            let mut recorder = self.recorder.lock();
+            recorder.set_checks(checks);
+            let is_in_step = match frame {
+                Ok(LiveFrame::Change { seq, at_ms, change }) => recorder.change(seq, at_ms, change).is_ok(),
+                Ok(LiveFrame::Snapshot { .. }) | Err(RecvError::Lagged(_)) => false,
+                Err(RecvError::Closed) => return,
+            };
+            if !is_in_step {
+                let (view, later) = self.cluster.subscribe();
+                changes = later;
+                recorder.resume(view);
+            }
+        }
+    }
+
+    /// Returns the file of a period, or `None` if no frame of it is kept.
+    pub(crate) async fn save(self, period_ms: RangeInclusive<i64>) -> Result<Option<Saved>, JoinError> {
+        let turn = Arc::clone(&self.saving).lock_owned().await;
+        spawn_blocking(move || {
+            let _turn = turn;
+            let [from_us, to_us] = [(now_ms() - KEPT_MS).max(*period_ms.start()), *period_ms.end()]
+                .map(|ms| ms.saturating_mul(1_000));
+            let (excerpt, ahead_us) = self.cluster.archive(|archive, now_us| {
+                (
+                    archive.for_elections(),
+                    archive.cluster_us(now_us) - now_ms() * 1_000,
+                )
+            });
+            let about = About {
+                elections: excerpt
+                    .stories(&(from_us.saturating_add(ahead_us)..=to_us.saturating_add(ahead_us))),
+                ..About::default()
+            };
+            self.recorder.lock().save(period_ms, about)
+        })
+        .await
+    }
+}
