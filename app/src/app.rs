@@ -42,14 +42,12 @@ pub struct PageFiles {
     pub script_and_wasm: Option<(String, String)>,
 }
 
-/// The complete HTML document that the server sends.
-///
-/// It does not use Leptos' `HydrationScripts` and `HashedStylesheet`, because they read the file names from the disk.
-pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<> {
+/// The start of a document's head. Its script calls the wasm file's function `entry`.
+fn head_links(files: &PageFiles, entry: &str) -> AnyView {
     let hydration = files.script_and_wasm.as_ref().map(|(script, wasm)| {
         let (script, wasm) = (prefixed(script), prefixed(wasm));
         let start = format!(
-            "import load, {{ hydrate }} from {script:?}; load({{ module_or_path: {wasm:?} }}).then(() => hydrate());"
+            "import load, {{ {entry} }} from {script:?}; load({{ module_or_path: {wasm:?} }}).then(() => {entry}());"
         );
         view! {
             <link rel="modulepreload" href=script />
@@ -58,33 +56,60 @@ pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<>
         }
     });
     view! {
+        <meta charset="utf-8" />
+        <meta name="viewport" content="width=device-width, initial-scale=1" />
+        <meta name="color-scheme" content="light dark" />
+        <script nonce=leptos::nonce::use_nonce()>{BEFORE_PAINT}</script>
+        {EARLY_FONTS
+            .map(|font| {
+                view! {
+                    <link
+                        rel="preload"
+                        href=prefixed(&format!("/fonts/{font}.woff2"))
+                        r#as="font"
+                        type="font/woff2"
+                        crossorigin="anonymous"
+                    />
+                }
+            })}
+        <link rel="stylesheet" href=prefixed(&files.stylesheet) />
+        <link rel="icon" href=prefixed("/favicon.svg") type="image/svg+xml" />
+        {hydration}
+    }
+    .into_any()
+}
+
+/// The complete HTML document that the server sends.
+///
+/// It does not use Leptos' `HydrationScripts` and `HashedStylesheet`, because they read the file names from the disk.
+pub fn shell(options: LeptosOptions, files: &PageFiles) -> impl IntoView + use<> {
+    view! {
         <!DOCTYPE html>
         <html lang="en">
             <head>
-                <meta charset="utf-8" />
-                <meta name="viewport" content="width=device-width, initial-scale=1" />
-                <meta name="color-scheme" content="light dark" />
-                <script nonce=leptos::nonce::use_nonce()>{BEFORE_PAINT}</script>
-                {EARLY_FONTS
-                    .map(|font| {
-                        view! {
-                            <link
-                                rel="preload"
-                                href=prefixed(&format!("/fonts/{font}.woff2"))
-                                r#as="font"
-                                type="font/woff2"
-                                crossorigin="anonymous"
-                            />
-                        }
-                    })}
-                <link rel="stylesheet" href=prefixed(&files.stylesheet) />
-                <link rel="icon" href=prefixed("/favicon.svg") type="image/svg+xml" />
+                {head_links(files, "hydrate")}
                 <AutoReload options />
-                {hydration}
                 <MetaTags />
             </head>
             <body>
                 <App />
+                {glossary::definitions()}
+            </body>
+        </html>
+    }
+}
+
+/// The document that plays recordings from a plain file server. With the prefix `.`, all its links are relative.
+pub fn player_document(files: &PageFiles) -> impl IntoView + use<> {
+    view! {
+        <!DOCTYPE html>
+        <html lang="en" data-wasm="">
+            <head>
+                {head_links(files, "play")}
+                <title>"Lessons and recordings · Wiber"</title>
+            </head>
+            <body>
+                <noscript>"The player needs JavaScript and WebAssembly."</noscript>
                 {glossary::definitions()}
             </body>
         </html>
@@ -134,6 +159,8 @@ pub fn App() -> impl IntoView {
                     <Route path=path!("/time") view=page(lazy::Time) />
                     <Route path=path!("/faults") view=page(lazy::Faults) />
                     <Route path=path!("/goals") view=page(lazy::Goals) />
+                    <Route path=path!("/rewind") view=page(lazy::Rewind) />
+                    <Route path=path!("/lessons") view=page(lazy::Lessons) />
                     <Route path=path!("/nodes/:id") view=page(lazy::Node) />
                     <Route path=path!("/terminals") view=page(lazy::Terminals) />
                     <Route path=path!("/dm/:convo") view=ConversationPage ssr=SsrMode::Async />

@@ -9,6 +9,7 @@ pub mod figure;
 pub mod headline;
 pub mod icons;
 pub mod members;
+pub mod overview;
 pub mod row;
 pub mod scales;
 

@@ -18,9 +18,9 @@ use crate::{
     live::use_live,
     markup::shown,
     message::links::{self, link},
-    pages,
+    past::{election_link, is_past},
     reactive::{derived, each_name, memo},
-    rest::{Refresh, load},
+    rest::{Loaded, Refresh, load},
     ui::{
         ErrorNote,
         glossary::{Word, explained_text},
@@ -33,12 +33,18 @@ const NOT_RECORDED: &str = "The gateway keeps the elections that it has seen sin
 
 #[component]
 pub fn ElectionPage() -> impl IntoView {
-    let (params, live) = (use_query_map(), use_live());
+    let params = use_query_map();
     let term = memo(move || params.read().get("term"));
     let loaded = load::<ElectionTrace>(Refresh::Seconds(2), move || {
         let query = term.get().map(|term| format!("?term={}", encoded(&term)));
         format!("/api/trace/election{}", query.unwrap_or_default())
     });
+    replay(term, loaded)
+}
+
+/// Shows the `loaded` election. `term` is the term that the URL asks for.
+pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) -> AnyView {
+    let (live, is_past) = (use_live(), is_past());
     let story = memo(move || loaded.read(|trace| trace.story.clone()).unwrap_or_default());
     let elections = memo(move || loaded.value.get().unwrap_or_default().elections);
     let is_empty = derived(move || story.read().steps.is_empty());
@@ -47,6 +53,7 @@ pub fn ElectionPage() -> impl IntoView {
         _ if loaded.error.with(Option::is_some) => "The election cannot be read".to_owned(),
         _ if loaded.value.with(Option::is_none) => "Looking for the election".to_owned(),
         Some(term) => format!("No election of term {term} is in the trace"),
+        None if is_past => "This recording holds no election".to_owned(),
         None => "No election to replay yet".to_owned(),
     });
     let winner = derived(move || story.read().result.winner.clone().unwrap_or_default());
@@ -60,14 +67,14 @@ pub fn ElectionPage() -> impl IntoView {
     let has_leader = memo(move || !in_state(&live.nodes(), NodeState::Leader).is_empty());
     let gloss = derived(move || {
         if is_empty.get() {
-            return if loaded.value.with(Option::is_some) {
+            return if !is_past && loaded.value.with(Option::is_some) {
                 NOT_RECORDED
             } else {
                 ""
             }
             .to_owned();
         }
-        let now = if has_leader.get() {
+        let now = if is_past || has_leader.get() {
             ""
         } else {
             " No node is known to lead now: a leader needs a majority."
@@ -80,7 +87,7 @@ pub fn ElectionPage() -> impl IntoView {
     });
     let player = Player::new(story);
     view! {
-        <Title text=title_text(move || format!("{} · Wiber", headline.get())) />
+        <Title text=title_text(move || format!("{} · Wiber", headline.try_get().unwrap_or_default())) />
         <div class="retold one-election">
             <div class="lede">
                 <h1><span class="leader">{winner}</span>{rest}</h1>
@@ -106,13 +113,12 @@ fn neighbours(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) 
                         .checked_add_signed(by)?,
                 )?
                 .term;
-            Some((pages::election(term), format!("term {term}")))
+            Some((election_link(term)?, format!("term {term}")))
         })
     };
     let timeline = derived(move || {
-        Some(links::timeline(
-            story.with(|story| story.steps.first().map(|_| story.result.at_us)),
-        ))
+        let at_us = story.with(|story| story.steps.first().map(|_| story.result.at_us));
+        (at_us.is_some() || !is_past()).then(|| links::timeline(at_us))
     });
     view! { <p class="actions">{link("word earlier", to(1))}{link("word later", to(-1))}{link("btn", timeline)}</p> }.into_any()
 }
@@ -186,7 +192,7 @@ fn others(elections: Memo<Vec<ElectionResult>>) -> AnyView {
                 None => format!("An attempt at term {term} failed"),
             };
             Some((
-                pages::election(one.term),
+                election_link(one.term)?,
                 format!("{result} at {}", live.time_of_day(one.at_us / 1_000)),
             ))
         });

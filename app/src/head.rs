@@ -1,6 +1,6 @@
 //! The header of every page: the navigation, the state of the connection, the theme switch and the keyboard shortcuts.
 
-mod zone;
+pub(crate) mod zone;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
@@ -23,6 +23,7 @@ fn place_of(path: &str) -> &str {
         [] | ["nodes", _] => "/",
         ["jobs"] | ["topics", _, "groups", QUEUE_GROUP] => "/queues",
         ["topics", _, "groups", _] => "/groups",
+        ["rewind"] => "/rewind",
         ["dm", _] => "/messages",
         [first, ..] => PAGES
             .iter()
@@ -36,7 +37,7 @@ fn place_of(path: &str) -> &str {
 fn tab_of(place: &str) -> &str {
     match place {
         "/groups" | "/clients" => "/topics",
-        "/timeline" | "/time" | "/faults" | "/terminals" | "/goals" => "/",
+        "/timeline" | "/time" | "/faults" | "/terminals" | "/goals" | "/lessons" | "/rewind" => "/",
         "/workers" => "/queues",
         own => own,
     }
@@ -78,7 +79,7 @@ pub fn Head() -> impl IntoView {
     view! {
         <div class="head-wrap">
             <header class="head">
-                {brand(prefixed("/"))}
+                {brand(prefixed("/"), "Wiber, the cluster")}
                 <nav class="places" aria-label="Pages">
                     {places(place)}
                 </nav>
@@ -96,9 +97,9 @@ pub fn Head() -> impl IntoView {
 }
 
 /// The logo and the name, as a link to `home`.
-pub fn brand(home: String) -> impl IntoView {
+pub fn brand(home: String, label: &'static str) -> impl IntoView {
     view! {
-        <a class="brand" href=home aria-label="Wiber, the cluster">
+        <a class="brand" href=home aria-label=label>
             <svg viewBox="0 0 24 18" aria-hidden="true" focusable="false">
                 <path class="lanes" d="M0 2.5H24M0 9H24M0 15.5H24" />
                 <path class="arrows" d="M4 2.5 10 15.5M12 15.5 18 2.5" />
@@ -115,6 +116,7 @@ fn Freshness() -> impl IntoView {
     let state = derived(move || match (Cause::of(live), live.connection()) {
         (Some(cause), _) => cause.name(),
         (None, Connection::Rendered) => "rendered",
+        (None, Connection::Recorded) => "recorded",
         (None, _) => "live",
     });
     let words = derived(move || match state.get() {

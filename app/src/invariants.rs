@@ -9,7 +9,7 @@ use wiber_api::{
 use crate::{
     live::{Connection, Live, use_live},
     pages,
-    prefix::prefixed,
+    past::{event_link, is_past},
     reactive::{derived, memo},
     rest::{Loaded, Refresh, load},
     ui::{
@@ -125,10 +125,7 @@ fn compared(invariant: Invariant) -> AnyView {
 }
 
 fn evidence(violation: Violation) -> AnyView {
-    let events = (
-        prefixed(&format!("/timeline?at={}", violation.at_ms)),
-        "the events".to_owned(),
-    );
+    let events = (event_link(violation.at_ms), "the events".to_owned());
     let nodes = violation.nodes.iter().map(|id| match violation.log_index {
         Some(index) => (
             pages::log_entry(id, index),
@@ -138,7 +135,7 @@ fn evidence(violation: Violation) -> AnyView {
     });
     let links = [events]
         .into_iter()
-        .chain(nodes)
+        .chain(nodes.filter(|_| !is_past()))
         .map(|(href, text)| view! { <a href=href>{text}</a> })
         .collect_view();
     view! {

@@ -32,12 +32,14 @@ pub enum KeyAction {
 }
 
 /// The keys besides those that open a page, as the dialog lists them.
-const LISTED: [(&str, &str); 9] = [
+const LISTED: [(&str, &str); 11] = [
     ("m", "write a message"),
     ("p", "pause and resume"),
     ("j k", "earlier and later event in “What happened”"),
     ("← →", "previous and next event in the focused timeline"),
     ("↑ ↓", "lane above and below in the focused timeline"),
+    ("← →", "previous and next frame of a recording; with Shift, event"),
+    ("Space", "play and pause a recording"),
     ("1–9", "select a node on the Cluster page"),
     ("Shift+X", "kill the selected node"),
     ("Shift+R", "restart the selected node"),

@@ -74,6 +74,9 @@ parts! {
     Node in nodes = crate::node::NodePage;
     Terminals in nodes = crate::terminal::TerminalsPage;
     DockedTerminals in nodes = crate::terminal::DockedTerminals;
+    Rewind in player = crate::player::RewindPage;
+    Lessons in player = crate::player::LessonsPage;
+    StaticPlayer in player = crate::player::StaticPlayer;
     Tour in replay = crate::tour::Tour;
 }
 

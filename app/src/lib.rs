@@ -37,6 +37,8 @@ pub mod messages;
 pub mod names;
 pub mod node;
 pub mod pages;
+pub mod past;
+pub mod player;
 pub mod prefix;
 pub mod queues;
 pub mod reactive;
@@ -58,4 +60,4 @@ pub mod workers;
 #[cfg(all(test, feature = "ssr"))]
 mod page_tests;
 
-pub use app::{App, PageFiles, shell};
+pub use app::{App, PageFiles, player_document, shell};

@@ -17,6 +17,9 @@ use leptos::prelude::*;
 use wiber_api::view::{Change, ClusterEvent, ClusterView, NodeView, SequenceGap};
 use wiber_protocol::event::TraceEvent;
 
+#[cfg(feature = "hydrate")]
+pub(crate) use self::socket::browser_ms;
+
 /// Maximum number of trace events that the server writes into the page. The browser gets the others through the
 /// WebSocket.
 pub const RENDERED_TRACE_EVENTS: usize = 200;
@@ -31,6 +34,8 @@ pub enum Connection {
     Live,
     /// The WebSocket closed or timed out. The page is reopening it.
     Lost,
+    /// The page shows a recording, and has no WebSocket.
+    Recorded,
 }
 
 /// Counts the trace events that have arrived, so that a component can tell which ones are new. `epoch` changes when the
@@ -72,6 +77,8 @@ pub struct Live {
     hidden: RwSignal<bool>,
     /// The number of components that show trace events now.
     trace_readers: RwSignal<u32>,
+    /// The number of players that show a recording in place of this view.
+    players: RwSignal<u32>,
 }
 
 /// Returns the live view. Panics if [`provide_live`] was not called. The component `App` calls [`provide_live`] for all
@@ -130,8 +137,29 @@ impl Live {
             seconds_shown: RwSignal::new(0),
             hidden: RwSignal::new(false),
             trace_readers: RwSignal::new(0),
+            players: RwSignal::new(0),
             view: StoredValue::new(view),
         }
+    }
+
+    /// Returns an empty view that a player fills with snapshots. It shares this view's time zone and visibility.
+    #[must_use]
+    pub fn for_recording(self) -> Self {
+        Self {
+            connection: RwSignal::new(Connection::Recorded),
+            utc_offset_min: self.utc_offset_min,
+            hidden: self.hidden,
+            ..Self::from_view(ClusterView::default())
+        }
+    }
+
+    /// Ends a pause, and closes the WebSocket until the calling effect runs again or is dropped.
+    pub fn suspend(self) {
+        self.set_paused(false);
+        self.players.update(|count| *count += 1);
+        on_cleanup(move || {
+            self.players.try_update(|count| *count -= 1);
+        });
     }
 
     /// The names of the nodes, in the order of `cluster.yaml`.

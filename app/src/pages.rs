@@ -8,13 +8,14 @@ use crate::prefix::prefixed;
 
 /// The keyboard letter, the path and the title of each page in the navigation. Pressing `g` and then the letter opens
 /// the page.
-pub const PAGES: [(&str, &str, &str); 12] = [
+pub const PAGES: [(&str, &str, &str); 13] = [
     ("c", "/", "Cluster"),
     ("t", "/timeline", "Timeline"),
     ("i", "/time", "Time"),
     ("f", "/faults", "Faults"),
     ("l", "/terminals", "Terminals"),
     ("a", "/goals", "Goals"),
+    ("s", "/lessons", "Lessons"),
     ("m", "/messages", "Messages"),
     ("q", "/queues", "Queues"),
     ("w", "/workers", "Workers"),

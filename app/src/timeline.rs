@@ -70,16 +70,36 @@ pub fn DockedTimeline() -> impl IntoView {
     timeline(state, title.into_any())
 }
 
+/// The timeline of a recording, which ends at the shown frame.
+pub fn recorded(is_small: bool) -> AnyView {
+    let title = view! {
+        <div class="title">
+            <h2 id="timeline">"Timeline"</h2>
+            <p>"Messages between the nodes until this moment. One lane for each node; time runs to the right."</p>
+        </div>
+    };
+    timeline(State::new(is_small, Address::default()), title.into_any())
+}
+
 /// The page `/timeline`. Its URL contains the whole [`Address`].
 #[component]
 pub fn TimelinePage() -> impl IntoView {
     let query = use_query_map().get_untracked();
     let state = State::new(false, Address::parse(&|name| query.get(name)));
+    let rewind = derived(move || {
+        let at = state
+            .settled
+            .read()
+            .at
+            .map(|at| format!("&at={}", at.us() / 1_000));
+        prefixed(&format!("/rewind?view=timeline{}", at.unwrap_or_default()))
+    });
     view! {
         <Title text="Timeline · Wiber" />
         <div class="lede timeline-lede">
             <h1>{derived(move || notes::headline(state))}</h1>
             <div class="actions">
+                <a class="btn rewind needs-wasm" href=rewind>"Rewind"</a>
                 <a class="btn" href=prefixed("/timeline/message")>"Follow one message"</a>
                 <a class="btn" href=prefixed("/timeline/election")>"Replay an election"</a>
             </div>
@@ -97,7 +117,7 @@ fn timeline(state: State, title: AnyView) -> AnyView {
         <section class="timeline" aria-labelledby="timeline" data-live=derived(move || state.is_live.get().to_string())>
             {title}
             {controls::bars(state)}
-            {(!state.docked).then(|| scrubber::scrubber(state))}
+            {state.has_url().then(|| scrubber::scrubber(state))}
             <div class="set">{caption(state)} {stage::stage(state)} {detail::readout(state)}</div>
             {detail::selected(state)}
             {oddities(state)}

@@ -6,6 +6,8 @@ pub(crate) mod calendar;
 pub(crate) mod chart;
 pub(crate) mod clock;
 pub(crate) mod controls;
+#[cfg(feature = "hydrate")]
+pub(crate) mod download;
 pub mod glossary;
 pub mod headline;
 pub(crate) mod parts;

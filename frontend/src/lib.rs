@@ -1,4 +1,4 @@
-//! The entry point of the wasm file. It hydrates the page that the server rendered.
+//! The entry points of the wasm file.
 
 // The type of a Leptos page is nested too deeply for the compiler's default limit.
 #![recursion_limit = "256"]
@@ -14,4 +14,13 @@ pub fn hydrate() {
         }
         leptos::mount::hydrate_body(wiber_app::App);
     });
+}
+
+/// Starts the player without a gateway. The document of `wiber_app::player_document` calls this function.
+#[wasm_bindgen::prelude::wasm_bindgen]
+pub fn play() {
+    use wiber_app::{lazy, reactive::memo};
+
+    console_error_panic_hook::set_once();
+    leptos::mount::mount_to_body(|| lazy::when::<lazy::StaticPlayer>(memo(|| true)));
 }

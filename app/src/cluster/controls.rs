@@ -134,6 +134,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
     let from_form = error_of_form(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
     view! {
         <div class="actions">
+            <a class="btn rewind needs-wasm" href=prefixed("/rewind")>"Rewind"</a>
             <form method="post" action=prefixed(StartCluster::url())>
                 <button
                     class="btn start-all"

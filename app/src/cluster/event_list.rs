@@ -5,8 +5,7 @@ use wiber_api::{sort::sort_by_key, view::ClusterEvent};
 
 use crate::{
     live::use_live,
-    pages,
-    prefix::prefixed,
+    past::{election_link, event_link, is_past},
     reactive::{derived, memo},
     ui::glossary::{Word, explained},
 };
@@ -100,7 +99,8 @@ fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
 pub fn EventList() -> impl IntoView {
     let live = use_live();
     let lines = memo(move || lines(live.cluster_events().into()));
-    let drawn_lines = line_by_line(lines);
+    // A jump in a recording can bring a hundred lines.
+    let drawn_lines = if is_past() { lines } else { line_by_line(lines) };
     let draw = |line: Line| match line {
         Line::Term(term) => heading(term),
         Line::Event(event) => event_row(&event),
@@ -132,7 +132,7 @@ fn heading(term: u64) -> AnyView {
         <li class="era">
             <b>{explained(Word::Term, &format!("Term {term}"))}</b>
             " "
-            <a href=pages::election(term) aria-label=format!("replay the election of term {term}")>
+            <a hidden=election_link(term).is_none() href=election_link(term) aria-label=format!("replay the election of term {term}")>
                 "replay the election"
             </a>
         </li>
@@ -156,7 +156,7 @@ fn event_row(event: &ClusterEvent) -> AnyView {
         .collect();
     view! {
         <li class:attention=alarm>
-            <a class="when" href=prefixed(&format!("/timeline?at={at_ms}"))>
+            <a class="when" href=event_link(at_ms)>
                 <time class="m">{derived(move || live.time_of_day(at_ms))}</time>
             </a>
             <span class="what">

@@ -21,6 +21,7 @@ use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
     markup::{Markup, shown},
+    past::use_past,
     reactive::{derived, memo},
     ui::{
         glossary::{Word, explained_text},
@@ -145,6 +146,10 @@ fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
         let (before, entries) = &mut *seen.write_value();
         *entries =
             log_match::discarded(before, &status).or(entries.filter(|_| before.raft_id == status.raft_id));
+        // A recording can go back to a time before the entries were discarded.
+        if status.clock.lamport < before.clock.lamport {
+            *entries = None;
+        }
         *before = status;
         *entries
     })
@@ -338,20 +343,24 @@ fn description(node: &NodeView, axis: Option<&Axis>) -> String {
 
 /// The text beside the figure's title that explains how to read the figure.
 pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
-    let how = explained_text(
-        "Each bar is an [entry], above its term. It is [flushed] to disk, [committed] once a [majority] has it, then \
+    let how = if use_past().is_some_and(|past| !past.is_intact) {
+        "Each bar is an entry, above its term. It is green if its node takes it for committed.".into_any()
+    } else {
+        explained_text(
+            "Each bar is an [entry], above its term. It is [flushed] to disk, [committed] once a [majority] has it, then \
          [applied]. The [Raft] [leader] tracks each follower’s [match].",
-        &[
-            Word::Entry,
-            Word::Flush,
-            Word::Commit,
-            Word::Majority,
-            Word::Applied,
-            Word::Raft,
-            Word::Leader,
-            Word::Match,
-        ],
-    );
+            &[
+                Word::Entry,
+                Word::Flush,
+                Word::Commit,
+                Word::Majority,
+                Word::Applied,
+                Word::Raft,
+                Word::Leader,
+                Word::Match,
+            ],
+        )
+    };
     let scale = memo(move || {
         axis.get()
             .map(|axis| format!("full height: {} records", grouped(axis.full_bar_records.into())))

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     live::use_live,
     pages,
+    past::{link_now, only_now, use_past},
     prefix::prefixed,
     reactive::{derived, each_name, memo},
     ui::{
@@ -62,7 +63,7 @@ pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView
         >
             <div class="who">
                 <h3>
-                    <a class=move || format!("name {}", state.get().colour().class()) href=pages::node(&id.get_value())>
+                    <a class=move || format!("name {}", state.get().colour().class()) href=link_now(pages::node(&id.get_value()))>
                         {id.get_value()}
                     </a>
                     " "
@@ -85,7 +86,8 @@ pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView
                 <span class=derived(move || state.get().colour().class())>{memo(move || node.with(exit))}</span>
                 <i>{age}</i>
             </p>
-            <NodeControls id node facts />
+            {only_now(&|| view! { <NodeControls id node facts /> }.into_any())}
+            {use_past().and_then(|past| past.row_note).map(|note| note.run(id.get_value()))}
             {fault_note(node)}
         </article>
     }
@@ -101,7 +103,7 @@ fn fault_note(node: Memo<NodeView>) -> AnyView {
     });
     let href = prefixed(&format!("/faults?node={}", node.read_untracked().id));
     view! {
-        <a class="fault-note alarm small" href=href hidden=move || text.read().is_empty()>"Injected: "{text}</a>
+        <a class="fault-note alarm small" href=link_now(href) hidden=move || text.read().is_empty()>"Injected: "{text}</a>
     }
     .into_any()
 }

@@ -8,6 +8,7 @@ use wiber_api::{
 use wiber_protocol::status::{ClockState, ClockStatus, Role};
 
 use crate::{
+    past::link_now,
     prefix::prefixed,
     reactive::{derived, memo},
     ui::{
@@ -153,7 +154,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 ></i>
                 <i class="track-dot" style:left=move || percent(interval.get().map_or(0.0, |interval| interval.0))></i>
             </span>
-            <a class="clock-words" href=prefixed("/time")>
+            <a class="clock-words" href=link_now(prefixed("/time"))>
                 <span class="num">
                     {derived(move || clock.with(|clock| clock.as_ref().and_then(clock_words)).unwrap_or_default())}
                 </span>

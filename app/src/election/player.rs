@@ -9,7 +9,7 @@ use wiber_api::election::ElectionStory;
 use crate::{
     live::use_live,
     message::links::use_replace_query,
-    pages,
+    past::election_link,
     reactive::{derived, each_name, memo},
 };
 
@@ -27,6 +27,8 @@ pub(super) struct Player {
     /// For how long that step stays. `None` unless the replay plays.
     pub(super) dwell_ms: Memo<Option<u64>>,
     is_playing: RwSignal<bool>,
+    /// The link to this election, without a step.
+    link: Memo<String>,
     replace_query: Callback<String>,
 }
 
@@ -57,6 +59,7 @@ impl Player {
             current,
             dwell_ms,
             is_playing,
+            link: memo(move || election_link(story.read().result.term).unwrap_or_default()),
             replace_query: use_replace_query(),
         };
         Effect::new(move |before: Option<bool>| {
@@ -76,8 +79,9 @@ impl Player {
     }
 
     fn show(self, index: usize) {
-        let term = self.story.read_untracked().result.term;
-        self.replace_query.run(format!("term={term}&step={}", index + 1));
+        if let Some((_, query)) = untrack(|| self.href(index)).split_once('?') {
+            self.replace_query.run(query.to_owned());
+        }
     }
 
     fn count(self) -> usize {
@@ -92,8 +96,8 @@ impl Player {
     }
 
     fn href(self, index: usize) -> String {
-        let term = self.story.read().result.term;
-        format!("{}&step={}", pages::election(term), (index + 1).min(self.count()))
+        let step = (index + 1).min(self.count());
+        format!("{}&step={step}", self.link.get())
     }
 
     fn toggle(self) {

@@ -29,7 +29,7 @@ fn apply(live: crate::live::Live, is_utc: RwSignal<bool>) {
     });
 }
 
-pub(super) fn switch() -> AnyView {
+pub(crate) fn switch() -> AnyView {
     let (live, is_utc) = (use_live(), RwSignal::new(false));
     #[cfg(feature = "hydrate")]
     apply(live, is_utc);

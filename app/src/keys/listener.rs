@@ -7,7 +7,7 @@ use wasm_bindgen::JsCast;
 use web_sys::{HtmlElement, KeyboardEvent};
 
 use super::{KeyAction, Keys, PUBLISH_BOX, show};
-use crate::live::use_live;
+use crate::live::{Connection, use_live};
 
 /// The key in the browser's local storage. Its value is `on` or `off`.
 const STORED: &str = "shortcuts";
@@ -50,6 +50,9 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
         event.prevent_default();
         match action {
             KeyAction::Go(href) => go(href),
+            KeyAction::Pause if live.connection() == Connection::Recorded => {
+                find(".deck .play", 0).inspect(HtmlElement::click);
+            }
             KeyAction::Pause => live.set_paused(!live.paused_untracked()),
             KeyAction::ListKeys => show(dialog),
             KeyAction::SelectNode(row) => _ = focus(".node a.name", row),

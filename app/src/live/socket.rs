@@ -31,6 +31,9 @@ pub(super) fn keep_current(live: Live) {
     window_event_listener_untyped("visibilitychange", move |_| live.hidden.set(document().hidden()));
     let with_trace = memo(move || live.trace_readers.get() > 0);
     Effect::new(move |_| {
+        if live.players.get() > 0 {
+            return live.connection.set(Connection::Recorded);
+        }
         if live.hidden.get() {
             return live.connection.set(Connection::Rendered);
         }
@@ -96,6 +99,6 @@ async fn tick(live: Live) {
 
 /// Returns the browser's wall clock. Unlike its monotonic clock, it advances while the machine sleeps.
 #[expect(clippy::cast_possible_truncation, reason = "whole milliseconds since 1970")]
-fn browser_ms() -> i64 {
+pub(crate) fn browser_ms() -> i64 {
     js_sys::Date::now() as i64
 }

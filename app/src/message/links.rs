@@ -6,7 +6,7 @@ use leptos_router::{
     hooks::{use_location, use_navigate},
 };
 
-use crate::{pages::in_place, prefix::prefixed, reactive::derived};
+use crate::{pages::in_place, past::event_link, prefix::prefixed, reactive::derived};
 
 /// The address and the text of a link.
 pub(crate) type Link = Option<(String, String)>;
@@ -21,11 +21,8 @@ pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
 
 /// Returns the link to a moment of the timeline, or to its present.
 pub(crate) fn timeline(at_us: Option<i64>) -> (String, String) {
-    let query = at_us.map(|us| format!("?at={}", us / 1_000)).unwrap_or_default();
-    (
-        prefixed(&format!("/timeline{query}")),
-        "On the timeline".to_owned(),
-    )
+    let href = at_us.map_or_else(|| prefixed("/timeline"), |us| event_link(us / 1_000));
+    (href, "On the timeline".to_owned())
 }
 
 /// Returns a function that replaces the query of the page's address. It does nothing once the user has left the page.

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use serde::de::DeserializeOwned;
 
 use super::{Answer, parse, rendered, request};
-use crate::{api::ApiError, live::use_live, reactive::memo};
+use crate::{api::ApiError, live::use_live, past::is_past, reactive::memo};
 
 const RETRY_SECONDS: u32 = 3;
 
@@ -36,6 +36,16 @@ impl<T: Send + Sync> Clone for Loaded<T> {
 impl<T: Send + Sync> Copy for Loaded<T> {}
 
 impl<T: Send + Sync> Loaded<T> {
+    /// Wraps an answer that comes from a recording.
+    pub fn given(value: RwSignal<Option<T>>) -> Self {
+        Self {
+            value,
+            error: RwSignal::new(None),
+            reloads: RwSignal::new(0),
+            requests: StoredValue::default(),
+        }
+    }
+
     /// Repeats the request now.
     pub fn reload(self) {
         self.reloads.try_update(|count| *count += 1);
@@ -53,7 +63,7 @@ impl<T: Send + Sync> Loaded<T> {
 }
 
 /// Requests `path`, and again whenever it changes. An empty path requests nothing. If the server has rendered the page,
-/// the value is there at once.
+/// the value is there at once. Inside a recording, nothing is requested.
 pub fn load<T: DeserializeOwned + Send + Sync>(
     refresh: Refresh,
     path: impl Fn() -> String + Send + Sync + 'static,
@@ -89,7 +99,14 @@ struct Requests {
 }
 
 /// The part of [`load`] that is compiled only once. Returns the signal that causes a reload, and the state of the requests.
-fn keep_loaded(refresh: Refresh, path: Memo<String>, take: OnAnswer) -> (RwSignal<u32>, StoredValue<Requests>) {
+fn keep_loaded(
+    refresh: Refresh,
+    path: Memo<String>,
+    take: OnAnswer,
+) -> (RwSignal<u32>, StoredValue<Requests>) {
+    if is_past() {
+        return Default::default();
+    }
     let first_path = path.get_untracked();
     let first = (!first_path.is_empty())
         .then(|| rendered::answer(&first_path))

@@ -36,9 +36,29 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
             state.live().want_trace();
         }
     });
-    redraw_on_change(state, is_running);
-    pause_with_page(state);
+    if state.is_recorded {
+        redraw_each_frame(state);
+    } else {
+        redraw_on_change(state, is_running);
+        pause_with_page(state);
+    }
     url::keep_settled(state);
+}
+
+/// Follows a recording without delay. Another frame ends the selection, and shows its newest events.
+fn redraw_each_frame(state: State) {
+    Effect::new(move |_| {
+        state.live().trace_mark();
+        if !state.is_live.get_untracked() {
+            state.go_live();
+        }
+    });
+    Effect::new(move |_| {
+        state.live().trace_mark();
+        state.address.track();
+        state.width.track();
+        state.redraw();
+    });
 }
 
 /// Redraws at once when the user changes something, and as [`RateLimit`] allows when events arrive.

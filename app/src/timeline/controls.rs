@@ -25,6 +25,9 @@ type Change = Arc<dyn Fn(&mut Address) + Send + Sync>;
 pub fn choice(state: State, label: &str, is_on: Signal<bool>, change: Change) -> AnyView {
     let change = StoredValue::new(change);
     let href = derived(move || {
+        if state.is_recorded {
+            return "#timeline".to_owned();
+        }
         let mut address = state.settled.get();
         change.get_value()(&mut address);
         prefixed(&address.path())
@@ -95,6 +98,9 @@ pub fn bars(state: State) -> AnyView {
 }
 
 fn pause(state: State) -> AnyView {
+    if state.is_recorded {
+        return ().into_any();
+    }
     let label = derived(move || if state.is_live.get() { "pause" } else { "go live" }.to_owned());
     let switch = move || {
         if state.is_live.get_untracked() {

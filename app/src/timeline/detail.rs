@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     pages,
+    past::{election_link, link_now},
     reactive::{derived, memo},
     ui::glossary::{Word, explained},
 };
@@ -115,11 +116,18 @@ fn links(event: &TraceEvent) -> Vec<AnyView> {
         .filter(|topic| !topic.contains(['*', '>']))
         .zip(event.offset);
     let links = [
-        message.map(|(topic, offset)| ("Follow this message", pages::message(topic, offset))),
-        (is_election && event.term > 0).then(|| ("Replay this election", pages::election(event.term))),
-        event
-            .log_index
-            .map(|index| ("See the log entry", pages::log_entry(&event.node, index))),
+        message.and_then(|(topic, offset)| {
+            Some(("Follow this message", link_now(pages::message(topic, offset))?))
+        }),
+        election_link(event.term)
+            .filter(|_| is_election && event.term > 0)
+            .map(|href| ("Replay this election", href)),
+        event.log_index.and_then(|index| {
+            Some((
+                "See the log entry",
+                link_now(pages::log_entry(&event.node, index))?,
+            ))
+        }),
     ];
     links
         .into_iter()

@@ -69,6 +69,8 @@ pub fn notice(state: State) -> String {
         } else {
             ""
         }
+    } else if state.is_recorded {
+        "This frame has no events that pass the filters."
     } else if at_us.is_some() && history.is_none() {
         "Loading the events of this moment…"
     } else if address.filter != Address::default().filter {

@@ -1,6 +1,7 @@
 //! The state that the components of the timeline share: the user's choices, the events and the current figure.
 //!
 //! A live timeline draws the live view's trace. A pause copies that trace. Any other moment comes from the gateway.
+//! In a recording, all events come from the shown frame.
 
 use leptos::prelude::*;
 use wiber_api::view::NodeView;
@@ -18,6 +19,7 @@ use super::{
 };
 use crate::{
     live::{Live, use_live},
+    past::is_past,
     reactive::memo,
     rest::{Loaded, Refresh, load},
 };
@@ -29,6 +31,7 @@ const RENDERED_PX: i64 = 1_260;
 pub struct State {
     live: StoredValue<Live>,
     pub docked: bool,
+    pub is_recorded: bool,
     pub address: RwSignal<Address>,
     /// The address in the URL and in the request to the gateway. It lags while the user moves the diagram.
     pub settled: RwSignal<Address>,
@@ -64,6 +67,7 @@ impl State {
         let state = Self {
             live: StoredValue::new(live),
             docked,
+            is_recorded: is_past(),
             address,
             settled,
             is_moving: StoredValue::new(false),
@@ -84,6 +88,11 @@ impl State {
         self.live.get_value()
     }
 
+    /// Returns whether the page's URL is this timeline's address.
+    pub fn has_url(self) -> bool {
+        !self.docked && !self.is_recorded
+    }
+
     pub fn redraw(self) {
         let size = Size {
             width: self.width.get_untracked(),
@@ -100,6 +109,9 @@ impl State {
         let (address, pause) = (self.address.read_untracked(), self.pause.read_untracked());
         let (figure, lanes) = (self.figure.read_untracked(), self.lanes.get_untracked());
         match (address.at, &*self.history.value.read_untracked()) {
+            _ if self.is_recorded => self
+                .live()
+                .with_trace(|trace| read(&window::live(trace), &lanes, &address)),
             (Some(_), Some(history)) => {
                 let known = window::by_time(history.events.iter().collect());
                 read(&known, &untrack(|| self.past_lanes()), &address)

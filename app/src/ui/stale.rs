@@ -67,7 +67,9 @@ pub fn window_title(live: Live, title: String) -> String {
         Some(Cause::Lost) => "Gateway lost · Wiber".to_owned(),
         Some(Cause::Paused) => format!("Paused: {title}"),
         // A hidden tab receives no updates, but its title stays visible.
-        None if live.hidden() => format!("As of {}: {title}", to_the_second(live, live.heard_at_ms())),
+        None if live.hidden() && live.connection() != Connection::Recorded => {
+            format!("As of {}: {title}", to_the_second(live, live.heard_at_ms()))
+        }
         None => title,
     }
 }
@@ -83,7 +85,8 @@ pub fn StaleBand() -> impl IntoView {
     });
     let outage = memo(move || {
         let nodes = live.nodes();
-        outage(&ClusterSummary::of_nodes(&nodes).verdict).filter(|_| !is_unstarted(&nodes))
+        outage(&ClusterSummary::of_nodes(&nodes).verdict)
+            .filter(|_| !is_unstarted(&nodes) && live.connection() != Connection::Recorded)
     });
     let cause = derived(move || {
         Cause::of(live)

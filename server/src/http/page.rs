@@ -8,18 +8,19 @@ use axum::{
     extract::{Request, State},
     http::{Method, StatusCode, header, request::Parts},
     middleware::from_fn_with_state,
-    response::{IntoResponse, Response},
+    response::{Html, IntoResponse, Response},
+    routing::get,
 };
 use leptos::{
     config::LeptosOptions,
-    nonce::use_nonce,
-    prelude::{provide_context, use_context},
+    nonce::{provide_nonce, use_nonce},
+    prelude::{Owner, RenderHtml as _, provide_context, use_context},
 };
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
 
-use wiber_app::{App, foot::GatewayCommit, rest::Answers, shell};
+use wiber_app::{App, foot::GatewayCommit, player_document, prefix::Prefix, rest::Answers, shell};
 
 use super::{
     access::provide_service, headers::page_policy, prefix::provide_prefix, rest::no_such_path, site,
@@ -51,7 +52,19 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
         )
         .route_layer(from_fn_with_state(api, super::page_data::complete))
         .route_layer(axum::middleware::from_fn(super::functions::released::check))
+        .route("/player.html", get(static_player))
         .fallback_service(site::service(no_file))
+}
+
+/// Answers with the document that plays recordings without a gateway. The manual's site has a copy.
+async fn static_player(State(gateway): State<GatewayState>) -> Response {
+    Owner::new_root(None).with(|| {
+        provide_nonce();
+        provide_context(Prefix(".".to_owned()));
+        let policy = use_nonce().and_then(|nonce| page_policy(&nonce));
+        let headers = policy.map(|policy| [(header::CONTENT_SECURITY_POLICY, policy)]);
+        (headers, Html(player_document(&gateway.page_files).to_html())).into_response()
+    })
 }
 
 /// Gives the app's components and server functions access to the cluster, and sets the page's content security policy.

@@ -1,10 +1,7 @@
 //! Saves the diagram as a file.
 
-use std::time::Duration;
-
-use leptos::{leptos_dom::helpers::set_timeout, prelude::*};
-use wasm_bindgen::{JsCast, JsValue};
-use web_sys::{Blob, HtmlAnchorElement, Url};
+use leptos::prelude::*;
+use wasm_bindgen::JsValue;
 
 use super::{
     super::{
@@ -14,9 +11,7 @@ use super::{
     },
     pen::declarations,
 };
-
-/// How long the browser has to read the file from memory.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::ui::download::save_file;
 
 pub(in crate::timeline) fn download(state: State, format: Format) {
     if let Err(error) = save(state, format) {
@@ -38,15 +33,6 @@ fn save(state: State, format: Format) -> Result<(), JsValue> {
         ),
         Format::ShiViz => ("log", export::shiviz(&trace, &state.names())),
     };
-    let blob = Blob::new_with_str_sequence(&js_sys::Array::of1(&content.into()))?;
-    let url = Url::create_object_url_with_blob(&blob)?;
-    let link: HtmlAnchorElement = document().create_element("a")?.unchecked_into();
-    link.set_href(&url);
-    link.set_download(&format!(
-        "wiber-timeline-{}.{extension}",
-        figure.middle_us().unwrap_or(0) / 1_000
-    ));
-    link.click();
-    set_timeout(move || drop(Url::revoke_object_url(&url)), SAVE_TIMEOUT);
-    Ok(())
+    let at_ms = figure.middle_us().unwrap_or(0) / 1_000;
+    save_file(&format!("wiber-timeline-{at_ms}.{extension}"), content.as_bytes())
 }

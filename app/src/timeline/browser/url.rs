@@ -34,7 +34,7 @@ pub(super) fn keep_settled(state: State) {
             set_timeout(settle, SETTLE);
         }
     });
-    if !state.docked {
+    if state.has_url() {
         sync_url(state);
     }
 }

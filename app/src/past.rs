@@ -1,0 +1,55 @@
+//! What the components know about the recording that they show, if they show one.
+//!
+//! In a recording, components render no controls, `rest::load` requests nothing, and no link leads to a page of the real
+//! cluster. That cluster is in another state, or is another cluster.
+
+use leptos::prelude::*;
+
+use crate::{pages, prefix::prefixed};
+
+/// The context of all components inside the player.
+#[derive(Clone, Copy)]
+pub struct Past {
+    /// The start of a query that names this recording. It is empty or ends with `&`.
+    pub query: StoredValue<String>,
+    /// Whether the nodes kept the rules of Raft. Otherwise, the page must not promise what follows from those rules.
+    pub is_intact: bool,
+    /// Renders what a lesson adds to the row of the named node.
+    pub row_note: Option<Callback<String, AnyView>>,
+}
+
+pub fn use_past() -> Option<Past> {
+    use_context()
+}
+
+pub fn is_past() -> bool {
+    use_past().is_some()
+}
+
+/// Renders `view`, except in a recording.
+pub fn only_now(view: &dyn Fn() -> AnyView) -> Option<AnyView> {
+    (!is_past()).then(view)
+}
+
+/// Returns `href`, except in a recording.
+pub fn link_now(href: String) -> Option<String> {
+    (!is_past()).then_some(href)
+}
+
+/// Returns the link to the timeline at the event of `at_ms`.
+pub fn event_link(at_ms: i64) -> String {
+    match use_past() {
+        Some(past) => format!("?{}view=timeline&event={at_ms}", past.query.get_value()),
+        None => prefixed(&format!("/timeline?at={at_ms}")),
+    }
+}
+
+/// Returns the link to the election of `term`. The story of an election relies on intact rules.
+pub fn election_link(term: u64) -> Option<String> {
+    match use_past() {
+        Some(past) => past
+            .is_intact
+            .then(|| format!("?{}view=elections&term={term}", past.query.get_value())),
+        None => Some(pages::election(term)),
+    }
+}

@@ -1,0 +1,96 @@
+//! The player: shows a recording with the components of the Cluster and Timeline pages, which get another `Live`.
+//!
+//! The URL names the [`source`] and the position. Only the browser opens recordings, so the server renders only the
+//! list of lessons.
+
+#[cfg(feature = "hydrate")]
+mod browser;
+pub mod catalog;
+pub mod source;
+
+use leptos::{html::Input, prelude::*};
+use leptos_meta::{Title, provide_meta_context};
+use leptos_router::{components::Router, hooks::use_query_map};
+use wiber_api::{recording::EXTENSION, view::ClusterView};
+
+use self::source::Source;
+use crate::{
+    head::{brand, zone},
+    live::{Live, use_live},
+    reactive::{derived, memo},
+    theme::ThemeSwitch,
+    ui::controls::{button, is_empty},
+};
+
+/// The page `/rewind`, which opens the gateway's last ten minutes.
+#[component]
+pub fn RewindPage() -> impl IntoView {
+    player(Source::Gateway)
+}
+
+/// The page `/lessons`.
+#[component]
+pub fn LessonsPage() -> impl IntoView {
+    player(Source::Nothing)
+}
+
+/// The whole app where a plain file server has taken the gateway's place. It runs only in the browser.
+#[component]
+pub fn StaticPlayer() -> impl IntoView {
+    provide_meta_context();
+    provide_context(Live::from_view(ClusterView::default()));
+    leptos::server_fn::client::set_server_url(".");
+    // The router leaves links outside its base to the browser.
+    let base = location_pathname().unwrap_or_default();
+    view! {
+        <Router base>
+            <div class="head-wrap">
+                <header class="head">
+                    {brand("../".to_owned(), "Wiber, the manual")}
+                    <div class="head-end">{zone::switch()}<ThemeSwitch /></div>
+                </header>
+            </div>
+            <main id="main"><LessonsPage /></main>
+        </Router>
+    }
+    .into_any()
+}
+
+/// `default` is the source if the URL names none.
+fn player(default: Source) -> AnyView {
+    let (query, live) = (use_query_map(), use_live());
+    let source = memo(move || Source::parse(&|name| query.read().get(name)).unwrap_or(default));
+    let (problem, picker) = (RwSignal::new(String::new()), NodeRef::<Input>::new());
+    Effect::new(move |_| {
+        if source.get() != Source::Nothing {
+            live.suspend();
+        }
+    });
+    #[cfg(feature = "hydrate")]
+    let (is_open, screen) = browser::start(source, picker, problem);
+    #[cfg(not(feature = "hydrate"))]
+    let (is_open, screen) = (
+        memo(|| false),
+        crate::reactive::each_name(memo(Vec::new), IntoAny::into_any),
+    );
+    let is_wanted = move || source.get() != Source::Nothing && problem.read().is_empty();
+    let open = button("btn", "Open a file", move || {
+        picker.get_untracked().inspect(|input| input.click());
+    });
+    view! {
+        <Title text="Lessons and recordings · Wiber" />
+        <div class="player">
+            <input type="file" accept=format!(".{EXTENSION}") hidden node_ref=picker />
+            <p class="refusal" hidden=is_empty(problem.into())>
+                <span role="alert">{derived(move || problem.get())}</span>
+            </p>
+            {screen}
+            <div class="lede" hidden=derived(move || !is_wanted() || is_open.get())>
+                <h1>"Opening the recording"</h1>
+                <p class="gloss">"The player needs JavaScript and WebAssembly."</p>
+            </div>
+            <div hidden=derived(move || is_wanted() || is_open.get())>{catalog::catalog(open)}</div>
+        </div>
+    }
+    .into_any()
+}

@@ -1,0 +1,61 @@
+//! The player's outer element, and the keys that work while that element or a control of the deck has the focus.
+
+use leptos::{html::Div, prelude::*};
+use web_sys::{Element, FocusOptions, KeyboardEvent};
+
+use super::tape::Tape;
+use crate::reactive::derived;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Move {
+    Start,
+    PreviousEvent,
+    Previous,
+    PlayOrPause,
+    Next,
+    NextEvent,
+    End,
+}
+
+fn move_of(event: &KeyboardEvent) -> Option<Move> {
+    let is_on = |selector| event_target::<Element>(event).matches(selector) == Ok(true);
+    if event.ctrl_key() || event.alt_key() || event.meta_key() || !is_on(".past, .deck :not(select)") {
+        return None;
+    }
+    // Outside the slider, the keys that scroll the page keep doing so.
+    Some(match (event.key().as_str(), is_on("input")) {
+        ("ArrowLeft", _) if event.shift_key() => Move::PreviousEvent,
+        ("ArrowRight", _) if event.shift_key() => Move::NextEvent,
+        ("ArrowLeft", _) | ("ArrowDown", true) => Move::Previous,
+        ("ArrowRight", _) | ("ArrowUp", true) => Move::Next,
+        ("Home", true) => Move::Start,
+        ("End", true) => Move::End,
+        (" ", _) if !is_on("button, summary") => Move::PlayOrPause,
+        _ => return None,
+    })
+}
+
+/// Wraps `content`, and takes the focus, because the link that led here is gone.
+pub(super) fn with_keys(
+    tape: Tape,
+    class: &'static str,
+    go: Callback<Move>,
+    content: Vec<AnyView>,
+) -> AnyView {
+    let outer = NodeRef::<Div>::new();
+    Effect::new(move |_| {
+        let options = FocusOptions::new();
+        options.set_prevent_scroll(true);
+        // Focusing fails only for an element that is not on the page.
+        let _ = outer.get().map(|outer| outer.focus_with_options(&options));
+    });
+    let press = move |event: KeyboardEvent| {
+        if let Some(wanted) = move_of(&event) {
+            event.prevent_default();
+            go.run(wanted);
+        }
+    };
+    let frame = derived(move || tape.frame.get().to_string());
+    view! { <div class=class tabindex="-1" data-frame=frame node_ref=outer on:keydown=press>{content}</div> }
+        .into_any()
+}

@@ -1,0 +1,195 @@
+//! The page of an open recording: the deck, and below it the cluster, the timeline or an election.
+
+use leptos::{html::Input, prelude::*};
+use leptos_meta::Title;
+use leptos_router::hooks::{use_location, use_query_map};
+
+use super::{
+    super::source::Source, deck::transport, keys::with_keys, lesson, playback::Playback, save::save_form,
+    tape::Tape,
+};
+use crate::{
+    cluster::{
+        event_list::EventList,
+        facts::ClusterSignals,
+        overview::{Lede, TheLog},
+    },
+    election,
+    invariants::Invariants,
+    prefix::prefixed,
+    reactive::{derived, each_name, memo},
+    rest::Loaded,
+    timeline,
+    ui::{
+        calendar::Zone,
+        controls::{button, text},
+        title_text,
+    },
+};
+
+/// The values of the URL's parameter `view`, and their labels.
+const TABS: [(&str, &str); 3] = [
+    ("cluster", "Cluster"),
+    ("timeline", "Timeline"),
+    ("elections", "Elections"),
+];
+
+/// A lesson is shown step by step, unless the URL asks for a tab.
+pub(super) fn screen(tape: Tape, picker: NodeRef<Input>) -> AnyView {
+    let query = use_query_map();
+    let has_steps = tape.recording().about().lesson.is_some();
+    let mode = memo(move || {
+        let by_steps = has_steps && query.read().get_str("view").is_none();
+        vec![if by_steps { "steps" } else { "frames" }.to_owned()]
+    });
+    each_name(mode, move |mode| {
+        untrack(|| match tape.recording().about().lesson.clone() {
+            Some(told) if mode == "steps" => lesson::by_steps(tape, told),
+            _ => by_frames(tape, picker),
+        })
+    })
+}
+
+fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
+    tape.provide(None);
+    let query = use_query_map();
+    let tabs = &TABS[..if tape.is_intact() { 3 } else { 2 }];
+    let tab = memo(move || {
+        let named = tabs
+            .iter()
+            .find(|tab| query.read().get_str("view") == Some(tab.0));
+        named.unwrap_or(&TABS[0]).0
+    });
+    let playback = Playback::new(tape, tab);
+    // An election has its own steps and controls.
+    let is_election = derived(move || tab.get() == "elections");
+    let go = Callback::new(move |wanted| {
+        if !is_election.get_untracked() {
+            playback.go(wanted);
+        }
+    });
+    let links = tabs.iter().map(|&(name, label)| {
+        let href = derived(move || tape.href(&format!("view={name}&at={}", tape.time_ms(tape.frame.get()))));
+        view! { <a href=href aria-current=derived(move || (tab.get() == name).then_some("page"))>{label}</a> }
+            .into_any()
+    });
+    let is_saving = RwSignal::new(false);
+    let deck = view! {
+        <section class="deck" aria-label="Player">
+            <div class="deck-head">
+                {label(playback, is_election)}
+                <nav class="deck-tabs" aria-label="Views of the recording">{links.collect::<Vec<_>>()}</nav>
+                {actions(tape, tab, picker, is_saving)}
+            </div>
+            <div class="deck-row" hidden=is_election>{transport(playback, go)}</div>
+            <div class="deck-save small" hidden=derived(move || !is_saving.get())>{save_form(tape)}</div>
+        </section>
+    };
+    let content = each_name(memo(move || vec![tab.get().to_owned()]), move |tab| {
+        untrack(|| {
+            if tab == "elections" {
+                playback.is_playing.set(false);
+                elections(tape)
+            } else {
+                frame(tape, tab == "timeline")
+            }
+        })
+    });
+    with_keys(tape, "past", go, vec![deck.into_any(), content])
+}
+
+/// Says what kind of recording this is, and which of its moments is shown.
+fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
+    let (tape, live) = (playback.tape, playback.tape.live);
+    let recording = tape.recording();
+    let kind = match (&recording.about().lesson, tape.source) {
+        (Some(_), _) if !tape.is_intact() => "Simulation, rule broken",
+        (Some(_), _) => "Simulation",
+        (None, Source::Gateway) => "The past",
+        (None, _) => "Recording",
+    };
+    let about = text(move || {
+        let (day, year) = Zone(live.utc_offset_min()).date(playback.at_ms.get());
+        match (&recording.about().lesson, recording.about().title.as_str()) {
+            (Some(_), title) => title.to_owned(),
+            (None, "") => format!("{day} {year}"),
+            (None, title) => format!("{day} {year} · {title}"),
+        }
+    });
+    view! {
+        <p class="deck-label">
+            <b>{kind}</b>
+            <time hidden=is_election>{text(move || live.time_of_day(playback.at_ms.get()))}</time>
+            <span class="small q">{about}</span>
+        </p>
+    }
+    .into_any()
+}
+
+fn actions(
+    tape: Tape,
+    tab: Memo<&'static str>,
+    picker: NodeRef<Input>,
+    is_saving: RwSignal<bool>,
+) -> AnyView {
+    let is_rewind = use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind");
+    // A stretch of a lesson would lose its narration, and pass for a real cluster.
+    let is_lesson = tape.recording().about().lesson.is_some();
+    let (way_out, href): (_, Signal<String>) = if is_lesson {
+        ("Back to the lesson", tape.source.href().into())
+    } else if is_rewind {
+        (
+            "Back to now",
+            derived(move || prefixed(if tab.get() == "timeline" { "/timeline" } else { "/" })),
+        )
+    } else {
+        ("All lessons", Source::Nothing.href().into())
+    };
+    let is_expanded = derived(move || is_saving.get().to_string());
+    view! {
+        <div class="deck-actions">
+            <button type="button" class="word" hidden=is_lesson aria-expanded=is_expanded on:click=move |_| is_saving.update(|is| *is = !*is)>
+                "Save a stretch"
+            </button>
+            {button("word", "Open a file", move || _ = picker.get_untracked().inspect(|input| input.click()))}
+            <a class="btn" href=href>{way_out}</a>
+        </div>
+    }
+    .into_any()
+}
+
+fn frame(tape: Tape, is_timeline: bool) -> AnyView {
+    let facts = ClusterSignals::of(tape.live);
+    let title = memo(move || format!("Recorded: {} · Wiber", facts.headline.read().plain_text()));
+    let figure = if is_timeline {
+        timeline::recorded(false)
+    } else {
+        view! { <TheLog facts /> }.into_any()
+    };
+    view! {
+        <Title text=title_text(move || title.try_get().unwrap_or_default()) />
+        <div class="cluster-page">
+            <Lede facts />
+            {figure}
+            <div class="two">
+                <EventList />
+                <Invariants report=Loaded::given(tape.checks) />
+            </div>
+        </div>
+    }
+    .into_any()
+}
+
+fn elections(tape: Tape) -> AnyView {
+    let query = use_query_map();
+    let term = memo(move || query.read().get("term"));
+    let read = move || {
+        Some(
+            tape.recording()
+                .election(term.get().and_then(|term| term.parse().ok())),
+        )
+    };
+    let trace = RwSignal::new(read());
+    Effect::new(move |_| trace.set(read()));
+    election::replay(term, Loaded::given(trace))
+}

@@ -1,0 +1,124 @@
+//! An open recording, and the `Live` that shows one of its frames.
+
+use std::sync::Arc;
+
+use leptos::{prelude::*, task::spawn_local};
+use wiber_api::{
+    invariants::InvariantsReport,
+    recording::{Cursor, Recording},
+};
+
+use super::super::source::Source;
+use crate::{
+    live::{Live, use_live},
+    message::links::use_replace_query,
+    past::Past,
+};
+
+/// An event reaches the gateway at most this long after it has happened.
+const LATE_MS: i64 = 2_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Tape {
+    pub source: Source,
+    pub live: Live,
+    /// The number of the frame that `live` shows.
+    pub frame: RwSignal<usize>,
+    pub checks: RwSignal<Option<InvariantsReport>>,
+    /// False once the URL names another recording. This one stays on the page until that one has arrived.
+    pub is_wanted: Memo<bool>,
+    recording: StoredValue<Arc<Recording>>,
+    cursor: StoredValue<Cursor>,
+    /// Closes the recording, and tells the user why.
+    refuse: Callback<String>,
+    replace_query: Callback<String>,
+}
+
+impl Tape {
+    pub(super) fn new(
+        source: Source,
+        recording: Arc<Recording>,
+        is_wanted: Memo<bool>,
+        refuse: Callback<String>,
+    ) -> Self {
+        let first = if source == Source::Gateway {
+            recording.last_frame()
+        } else {
+            0
+        };
+        Self {
+            source,
+            live: use_live().for_recording(),
+            frame: RwSignal::new(first),
+            checks: RwSignal::new(None),
+            is_wanted,
+            recording: StoredValue::new(recording),
+            cursor: StoredValue::new(Cursor::default()),
+            refuse,
+            replace_query: use_replace_query(),
+        }
+    }
+
+    pub(super) fn recording(self) -> Arc<Recording> {
+        self.recording.get_value()
+    }
+
+    pub(super) fn is_intact(self) -> bool {
+        (self.recording().about().lesson.as_ref()).is_none_or(|lesson| lesson.broken.is_none())
+    }
+
+    /// Makes the components below the caller show this recording.
+    pub(super) fn provide(self, row_note: Option<Callback<String, AnyView>>) {
+        provide_context(self.live);
+        provide_context(Past {
+            query: StoredValue::new(self.source.query()),
+            is_intact: self.is_intact(),
+            row_note,
+        });
+    }
+
+    pub(super) fn time_ms(self, frame: usize) -> i64 {
+        let recording = self.recording();
+        recording.times_ms()[frame.min(recording.last_frame())]
+    }
+
+    pub(super) fn show(self, frame: usize) {
+        let recording = self.recording();
+        let found = self.cursor.write_value().seek(&recording, frame).cloned();
+        match found {
+            Ok(found) => {
+                self.live.take_snapshot(found.view);
+                self.checks.set(found.checks);
+                self.frame.set(frame.min(recording.last_frame()));
+            }
+            // The caller may be building the very view that the refusal removes.
+            Err(refusal) => spawn_local(async move { _ = self.refuse.try_run(refusal.to_string()) }),
+        }
+    }
+
+    /// Returns the first frame that lists the event of `at_ms`, or else the first frame after that time.
+    pub(super) fn frame_of_event(self, at_ms: i64) -> usize {
+        let (recording, mut cursor) = (self.recording(), self.cursor.write_value());
+        let first = recording.frame_at(at_ms);
+        let found = (first..=recording.frame_at(at_ms.saturating_add(LATE_MS))).find(|frame| {
+            // `show` reports a damaged frame.
+            cursor
+                .seek(&recording, *frame)
+                .ok()
+                .is_none_or(|frame| frame.view.cluster_events.iter().any(|event| event.at_ms == at_ms))
+        });
+        found.unwrap_or(first + 1)
+    }
+
+    /// Returns a link to the `position` in this recording, which is the end of a query.
+    pub(super) fn href(self, position: &str) -> String {
+        format!("?{}{position}", self.source.query())
+    }
+
+    /// Puts `position` into the URL, without a new entry in the browser's history.
+    pub(super) fn replace_url(self, position: &str) {
+        if self.is_wanted.get_untracked() {
+            self.replace_query.run(self.source.query() + position);
+        }
+    }
+}

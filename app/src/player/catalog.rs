@@ -1,0 +1,52 @@
+//! The list of lessons.
+
+use leptos::prelude::*;
+
+use super::source::{LESSONS, Source};
+use crate::markup::{Markup, markup, shown};
+
+fn run(source: Source, class: &str, label: &str, title: &str) -> Markup {
+    markup!(r#"<a class="btn {class}" href="{}" aria-label="{label}: {title}">{label}</a>"#, source.href(); class, label, title)
+}
+
+fn row(title: &str, question: &str, runs: &Markup) -> Markup {
+    markup!("<li><h2>{title}</h2><p>{question}</p><div>{runs}</div></li>"; title, question, runs)
+}
+
+fn rows() -> Markup {
+    let lessons = LESSONS.iter().map(|lesson| {
+        let runs = if lesson.has_broken_run {
+            markup!(
+                "{}{}",
+                run(Source::Intact(lesson), "kept", "Rule kept", lesson.title),
+                run(Source::Broken(lesson), "broken", "Rule broken", lesson.title)
+            )
+        } else {
+            run(Source::Intact(lesson), "", "Watch", lesson.title)
+        };
+        row(lesson.title, lesson.question, &runs)
+    });
+    let title = "A real failover";
+    let failover = row(
+        title,
+        "Three processes on one machine, and the leader is killed. Who takes over, and how fast?",
+        &run(Source::Failover, "", "Watch", title),
+    );
+    lessons.chain([failover]).collect()
+}
+
+/// `open` is the button that opens a file.
+pub(super) fn catalog(open: AnyView) -> AnyView {
+    view! {
+        <div class="lede">
+            <h1>"See why each rule is there"</h1>
+            <div class="actions">{open}</div>
+            <p class="gloss">
+                "A lesson is a short run of Wiber’s own nodes in its simulator. Watch it with every rule kept. \
+                 Then watch it with one rule broken, and see which message is harmed."
+            </p>
+        </div>
+        <ol class="set lesson-list" inner_html=shown(rows)></ol>
+    }
+    .into_any()
+}
