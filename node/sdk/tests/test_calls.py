@@ -22,6 +22,7 @@ import pydantic
 import pytest
 import wiber
 from nodes import PATIENCE
+from opentelemetry import propagate
 from wiber import testing
 from wiber.message import decoded
 from wiber.notices import warn_once
@@ -280,9 +281,23 @@ def test_a_producer_without_notes_can_repeat_an_id(new_queue: str) -> None:
     assert task.options(id="old").enqueue(str(ID)).duplicate
     with wiber.Worker(queue):
         assert job.result(PATIENCE) == str(ID)
-    traced, other = task.options(id="a", headers={"tracestate": "a=1"}).message(str(ID)).headers, uuid4()
-    assert wiber.tracing.without_own(traced)["tracestate"] == "a=1"
+    traced, other = task.options(id="a").message(str(ID)).headers, uuid4()
     assert run(task, queue.message({"value": str(other)}, headers=traced)) == other
+
+
+@pytest.mark.parametrize("parent", ["", f"00-{'a' * 32}-{'b' * 16}-01"])
+@pytest.mark.parametrize("count", [1, 30])
+def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplog: pytest.LogCaptureFixture) -> None:
+    task, value = echo_of(dict[str, datetime]), {f"secret-{uuid4()}": LOCAL for _ in range(count)}
+    given = {"traceparent": parent, "tracestate": "a=1"} if parent else {}
+    message = task.options(id="a", headers=given).message(value)
+    assert repr(run(task, message)) == repr(value)
+    assert task.message(value).headers["job-call"][:16] not in str(message.headers)
+    # A released worker gives all headers to its tracer, which drops a long `traceparent`.
+    for headers, may_drop in (message.headers, count > 1), (wiber.tracing.without_own(message.headers), False):
+        propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
+        assert forwarded == given or (may_drop and not forwarded)
+    assert "wiber" not in "".join(caplog.messages)
 
 
 def test_no_version_mistakes_a_member_of_a_union(caplog: pytest.LogCaptureFixture) -> None:

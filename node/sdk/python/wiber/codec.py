@@ -79,7 +79,7 @@ class Notes:
             _NOTES.reset(token)
 
     def packed(self) -> str:
-        """Returns a text that fits into `tracestate` and into a content type."""
+        """Returns a text that fits into a header and into a content type."""
         if not self.found:
             return ""
         if len(text := _JSON.encode(self.found).encode()) > _PLAIN_BYTES:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import itertools
 import json
 import math
 import os
 import re
-import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import datetime, timezone
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 GROUP = "workers"
 TYPE, RESULT_TTL, JOB_NAME = "content-type", "result-ttl-ms", "job-name"
 JOB_CALL = "job-call"
+#: Masked notes begin with this, which tells them from those of another job.
+_MARK = bytes(6)
 MAX_BATCH = 1_000
 #: A content type and a body.
 Encoded = tuple[str, bytes]
@@ -170,16 +172,21 @@ class Call(NamedTuple):
 CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
 
 
-def _mark_of(name: str | None, body: bytes) -> str:
-    """An older worker passes `tracestate` on to further jobs, so the notes in it name their own job."""
-    return f"{tracing.OWN_STATE}{zlib.crc32(body, zlib.crc32(str(name).encode())):x}."
+def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
+    """Masks notes, or unmasks them. A program may copy a trace header, so they are unreadable without their job's data."""
+    mask = hashlib.shake_256(f"{name}\n".encode() + body).digest(len(text))
+    return (int.from_bytes(text, "big") ^ int.from_bytes(mask, "big")).to_bytes(len(text), "big")
 
 
 def notes_of(job: Message | Record) -> str | None:
-    if tracing.OWN_STATE in (state := job.headers.get("tracestate", "")):
-        own = state.partition(_mark_of(job.headers.get(JOB_NAME), job.body))[2]
-        return job.headers.get(JOB_CALL) or own.partition(",")[0]
-    return job.headers.get(JOB_CALL)
+    if JOB_CALL in job.headers or not (own := tracing.own_of(job.headers)):
+        return job.headers.get(JOB_CALL)
+    try:
+        text = _masked(base64.urlsafe_b64decode(own), job.headers.get(JOB_NAME), job.body)
+    except ValueError:
+        # The header was copied from another job, and cut.
+        return None
+    return base64.urlsafe_b64encode(text[len(_MARK) :]).decode().rstrip("=") if text.startswith(_MARK) else None
 
 
 def encoded(data: Any, what: str) -> Encoded:
@@ -323,9 +330,9 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
             headers[JOB_CALL] = call.notes
         elif call.notes:
             # Only trace headers may differ in a repeat, which can come from a producer that writes other notes, or none.
-            own = _mark_of(name, encoded(data, f"the data for {queue}")[1]) + call.notes
-            others = (tracing.headers() | headers).get("tracestate")
-            headers["tracestate"] = f"{own},{others}" if others else own
+            text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
+            own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
+            headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)
     message = Message(queue, data, **rest)
     message.declaration, message.terms = declaration, terms_of(options) if options else b""
     message._given = options

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from .job import Job
 
 MESSAGE_ID = "messaging.message.id"
-#: The entry of `tracestate` that has the notes of a task's call.
-OWN_STATE = "wiber="
+#: A `traceparent` of a later version may have further fields. Tracers ignore them, and do not pass them on.
+_LATER_VERSION, _OWN_FIELD = "fe-", "-wiber."
 
 
 @functools.cache
@@ -34,10 +34,22 @@ def headers() -> dict[str, str]:
     return {name: found[name] for name in ("traceparent", "tracestate") if name in found}
 
 
+def with_own(parent: str, own: str) -> str:
+    """Appends a field to a `traceparent`, which may be empty."""
+    return (_LATER_VERSION + parent[3:] if parent.startswith("00-") else parent) + _OWN_FIELD + own
+
+
+def own_of(headers: dict[str, str]) -> str:
+    return str(headers.get("traceparent", "")).partition(_OWN_FIELD)[2]
+
+
 def without_own(headers: dict[str, str]) -> dict[str, str]:
-    if OWN_STATE not in (state := headers.get("tracestate", "")):
+    if not own_of(headers):
         return headers
-    return headers | {"tracestate": ",".join(of for of in state.split(",") if not of.startswith(OWN_STATE))}
+    others = dict(headers)
+    if parent := others.pop("traceparent").partition(_OWN_FIELD)[0]:
+        others["traceparent"] = f"00-{parent[3:]}" if parent.startswith(_LATER_VERSION) else parent
+    return others
 
 
 def _has_provider() -> bool:
@@ -101,7 +113,7 @@ def producer(
 
 
 def consumer(job: Job) -> AbstractContextManager[object]:
-    if not (_is_installed() and ("traceparent" in job.headers or _has_provider())):
+    if not (_is_installed() and ("traceparent" in without_own(job.headers) or _has_provider())):
         return nullcontext()
     attributes = {
         MESSAGE_ID: job.id,
