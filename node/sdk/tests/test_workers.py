@@ -8,12 +8,14 @@ import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import wiber
 from conftest import Program, Start
 from nodes import PATIENCE, Nodes, wait_for
 from wiber import threads
+from wiber.turns import Turns
 
 APP = """
 import asyncio, ctypes, logging, os, re, resource, signal, sys, time, wiber
@@ -396,3 +398,14 @@ def test_an_outage_while_a_finish_declares_a_queue_costs_no_attempt(
         assert (attempts, node.jobs("further")["counts"]["waiting"]) == ([1], 1)
     finally:
         node.end()
+
+
+def test_a_queue_of_short_jobs_gets_its_whole_limit_back_in_one_join(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def limit(pause: float, settings: dict[str, int]) -> int:
+        turns = Turns(lambda: 1)
+        for now in 10, 10 + pause:
+            monkeypatch.setattr("wiber.turns.threads", SimpleNamespace(now=lambda now=now: now))
+            turns.note_free_child()
+        return turns.limit(4, set(), settings)
+
+    assert [asyncio.run(of) for of in (limit(0.05, {}), limit(5, {}), limit(0.05, {"lanes": 1}))] == [4, 1, 1]

@@ -271,7 +271,7 @@ class Shift:
                 self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
             limit = worker.concurrency
             if turns and welcome:
-                limit = turns.limit(limit, self.running) if has_turn else limit
+                limit = turns.limit(limit, self.running, self._known_settings) if has_turn else limit
                 drain = functools.partial(connection.send, line("DRAIN", self.name, GROUP))
                 seat = Seat(self.running, worker.concurrency, limit, self._known_settings, rest, drain)
             work = line("WORK", self.name, GROUP, max_in_flight=seat.limit if seat else limit)

@@ -37,6 +37,11 @@ def _places(concurrency: int, running: set[Lease]) -> int:
     return concurrency - len(running) + min(sum(lease.is_answering for lease in running), concurrency)
 
 
+def _has_rate(settings: dict[str, Any]) -> bool:
+    """Each lane can have a rate of its own."""
+    return any(map(settings.get, ("rate", "lane_rate", "lanes")))
+
+
 class Seat:
     """One membership. `stop` gives back the jobs after a receipt, and `running` has those of earlier memberships, too."""
 
@@ -49,8 +54,7 @@ class Seat:
         stop: Callable[[str | None], None],
         drain: Callable[[], object],
     ) -> None:
-        # Each lane can have a rate of its own.
-        self.has_rate, rate = any(map(settings.get, ("rate", "lane_rate", "lanes"))), settings.get("rate")
+        self.has_rate, rate = _has_rate(settings), settings.get("rate")
         #: Whether starts are so rare that each job is worth a join.
         self.is_scarce = bool(rate and rate["per_ms"] / rate["count"] >= 1000 * _TURN_SECONDS)
         self._running, self._concurrency, self._stop = running, concurrency, stop
@@ -97,10 +101,16 @@ class Turns:
     def __init__(self, free: Callable[[], int]) -> None:
         self._free, self._open, self._resting = free, list[Seat](), list[Seat]()
         self._next_turn = self._freed = 0.0
+        #: Whether children become free so often that a job may wait for one.
+        self._is_brisk = False
         self._timer: asyncio.TimerHandle | None = None
 
-    def limit(self, concurrency: int, running: set[Lease]) -> int:
+    def limit(self, concurrency: int, running: set[Lease], settings: dict[str, Any]) -> int:
         """Returns the limit of a queue that joins after a rest."""
+        is_alone = not (self._resting or any(of.held for of in self._open))
+        if is_alone and self._is_brisk and not _has_rate(settings):
+            # Its children never become free all at once, so it would otherwise need a join for each job from now on.
+            return concurrency
         return max(min(self._free(), _places(concurrency, running)), 1)
 
     def enter(self, seat: Seat) -> None:
@@ -115,7 +125,7 @@ class Turns:
                 seats.remove(seat)
 
     def note_free_child(self) -> None:
-        self._freed = threads.now()
+        self._is_brisk, self._freed = threads.now() - self._freed < _PATIENCE_SECONDS, threads.now()
         is_needed = self._resting or any(of.limit < of._concurrency for of in self._open)
         self.review_in(_SETTLE_SECONDS if is_needed else _ARRIVAL_SECONDS)
 
