@@ -18,7 +18,8 @@ RELEASE = re.findall(r'^releases=".*?(\w+)"', (ROOT / "config/dev/trials.sh").re
 ALLOWED = (
     # These modules have the nodes' log entries and frames, which docs/upgrade.md declares unstable.
     *(f"wiber_client::protocol::{module}::" for module in ("job_op", "record", "rpc", "upkeep", "work_op")),
-    # This type mirrors `/status`, which gains keys in each release.
+    # This type mirrors `/status`, which has gained keys in each release. It is in the unstable module, too, and no
+    # function of the library takes or returns it. Its released fields are still checked.
     "wiber_client::protocol::status::NodeStatus is exhaustive",
     # The base is the same class, but is imported at run time from Django or from the backport.
     "wiber.django.backend.Backend: Base class",
