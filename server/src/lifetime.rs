@@ -1,4 +1,4 @@
-//! Runs the gateway's process until something ends it: a signal, a closed terminal, or the end of `wiber up`.
+//! Runs the gateway's process until something ends it: a signal, a closed terminal, a refused login, or the end of `wiber up`.
 
 use std::{
     future::pending,
@@ -59,6 +59,7 @@ impl Lifetime {
             _ = self.quit.recv() => {}
             () = self.hangup.recv() => {}
             () = stdin_closed(), if options.until_stdin_closes => {}
+            () = closing.cancelled() => code = ExitCode::FAILURE,
             error = report_start(started) => {
                 tracing::error!("{error}");
                 code = ExitCode::FAILURE;

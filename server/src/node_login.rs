@@ -1,13 +1,16 @@
 //! The TLS settings and the user with which the gateway connects to the nodes.
 
-use std::{net::IpAddr, path::Path};
+use std::{net::IpAddr, path::Path, time::Duration};
 
+use tokio::time::{Instant, sleep};
 use wiber_api::service::ServiceError;
 use wiber_net::{
     admin::AdminError,
     login::{self, Login, LoginError},
 };
 use wiber_protocol::{config::ConfigFile, denial};
+
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The reason why the nodes would refuse the gateway.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +37,26 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
     Ok(())
 }
 
+/// Returns once `lockout` has given a reason for [`denial::PATIENCE`] without a break. Ending would stop the gateway's own nodes, so
+/// while it has some, this logs the error again and again instead.
+pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_nodes: impl Fn() -> bool) {
+    let mut since = Instant::now();
+    loop {
+        sleep(WATCH_PERIOD).await;
+        match lockout() {
+            None => {}
+            Some(_) if since.elapsed() < denial::PATIENCE => continue,
+            Some(reason) if has_own_nodes() => {
+                tracing::error!(
+                    "no node accepts the gateway, which runs on only to supervise its nodes. {reason}"
+                );
+            }
+            Some(reason) => return tracing::error!("the gateway ends, because no node accepts it. {reason}"),
+        }
+        since = Instant::now();
+    }
+}
+
 /// Returns the error for a visitor if `reason` says that the nodes denied the gateway access.
 pub(crate) fn denied(reason: &str) -> Option<ServiceError> {
     let detail = format!(
@@ -55,4 +78,23 @@ pub(crate) fn unanswered(id: &str, error: &AdminError) -> ServiceError {
 
 fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gateway_ends_only_after_an_unbroken_denial_and_without_own_nodes() {
+        for (accepted_at, supervises_until, ends_at) in [(0, 0, 30), (20, 0, 50), (0, 100, 120)] {
+            let began = Instant::now();
+            let second = || began.elapsed().as_secs();
+            await_lockout(
+                || (second() != accepted_at).then(String::new),
+                || second() < supervises_until,
+            )
+            .await;
+            assert_eq!(second(), ends_at);
+        }
+    }
 }

@@ -165,6 +165,14 @@ impl Supervisor {
         }
     }
 
+    /// Returns whether a gateway has started one of the nodes, so that this one would stop or restart it.
+    pub(crate) fn has_own_nodes(&self) -> bool {
+        self.slots().iter().any(|(_, slot)| {
+            let current = slot.current.lock();
+            current.by_gateway && (current.process.is_some() || self.inner.launcher.restart_nodes)
+        })
+    }
+
     /// Returns whether the node is configured to run on this machine.
     pub(crate) fn is_local(&self, index: usize) -> bool {
         self.slot(index).is_local()

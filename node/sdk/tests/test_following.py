@@ -136,6 +136,7 @@ def test_programs_without_a_login_end_when_tls_is_required(fleet: Fleet) -> None
     fleet.start(*"ab")
     assert {name: fleet.programs[name].await_end() for name in WORKERS} == dict.fromkeys(WORKERS, 1)
     assert fleet.programs["writer"].await_end() == 1
+    assert fleet.programs["gateway"].await_end() == 1
     fleet.programs["relay"].await_line("the outbox is not relayed: unauthorized")
     assert fleet.programs["relay"].await_end() == 1
 
