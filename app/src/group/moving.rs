@@ -3,7 +3,10 @@
 use leptos::{ev::SubmitEvent, prelude::*};
 use serde::Serialize;
 use wiber_api::{role::UserRole, words::grouped};
-use wiber_protocol::group_report::{GroupReport, TopicGroups};
+use wiber_protocol::{
+    group_report::{GroupReport, TopicGroups},
+    jobs::{QUEUE_GROUP, REPLAY_WARNING},
+};
 
 use super::{Group, readers, scale::Scale};
 use crate::{
@@ -138,7 +141,12 @@ pub(super) fn position(group: Group) -> AnyView {
                     || consequence(topic, group, &typed.get()),
                     |ms| consequence_of_time(live, ms),
                 );
-                effect + &text_if(group.nats.is_some(), DELETES)
+                effect
+                    + &text_if(group.nats.is_some(), DELETES)
+                    + &text_if(
+                        group.summary.group == QUEUE_GROUP,
+                        format!(" Note that {REPLAY_WARNING}."),
+                    )
             }),
         );
         rows.push(controls(group, typed));

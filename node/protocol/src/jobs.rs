@@ -14,6 +14,8 @@ use crate::{
 
 /// The group of a queue.
 pub const QUEUE_GROUP: &str = "workers";
+/// What an operator who moves a queue must know. An ended job has given up its unique name, and the state has forgotten it.
+pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
 /// The results of a topic's jobs are in the topic whose name has this prefix.
 pub const RESULTS_PREFIX: &str = "results.";
 /// The headers of a result. They tell it from that of another group, or of an earlier job with the same id.

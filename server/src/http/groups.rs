@@ -9,7 +9,7 @@ use wiber_client::{
 };
 use wiber_protocol::{
     group_report::nats_consumer,
-    jobs::{QUEUE_GROUP, REPLAY_WARNING, queue_defaults},
+    jobs::{REPLAY_WARNING, queue_defaults},
     settings::Retention,
 };
 

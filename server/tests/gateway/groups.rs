@@ -166,3 +166,14 @@ fn an_invalid_change_of_a_group_is_answered_with_422() {
     home.get("/api/groups?pattern=%3E.a").refusal(422);
     home.get("/api/groups/t/g").refusal(405);
 }
+
+#[test]
+fn moving_a_queue_warns_of_unique_names() {
+    let home = crate::home::real_node("");
+    crate::socket::Socket::open(home.port, "/live/records/q?group=workers")
+        .json_where(|frame| frame["event"] == "connected");
+    let moved = home
+        .post("/api/groups/q/workers/seek", r#"{"next_offset":1}"#)
+        .text();
+    assert!(moved.contains("no unique names"), "{moved}");
+}

@@ -6,6 +6,7 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wiber_client::{Client, GroupConfig, GroupLine, JobQuery, Letters};
+use wiber_protocol::jobs::{QUEUE_GROUP, REPLAY_WARNING};
 
 use super::{
     jobs::{Consumer, JobsAction},
@@ -32,6 +33,8 @@ pub(super) enum Change {
         settings: SettingsOptions,
     },
     /// Move a group's position to an offset or a time, backwards or forwards
+    ///
+    /// In a queue, ended jobs come back without their unique names.
     #[command(after_help = exit_codes!("if the group was changed", "if not"))]
     Seek {
         #[command(flatten)]
@@ -166,6 +169,9 @@ impl Change {
                     client.seek_group(topic, group, offset, CHANGE_TIMEOUT).await?;
                     position_after_seek(offset, topic, group, client).await
                 };
+                if group == QUEUE_GROUP {
+                    warn(REPLAY_WARNING);
+                }
                 report(
                     format!("moved {group} of {topic} to offset {offset}"),
                     json!({"topic": topic, "group": group, "action": "moved", "offset": offset}),

@@ -168,6 +168,12 @@ fn a_member_of_a_group_acknowledges_the_records_that_it_prints() {
     }
     assert_eq!(show(&["-c", "1"]), "10 1\n");
     assert_eq!(group()["lag"], 0);
+    cluster.stdout_of(&["jobs", "add", "q", "x"]);
+    for (topic, group, warns) in [("t", "g", false), ("q", "workers", true)] {
+        let (code, _, errors) = cluster.run(&["groups", "seek", topic, group, "11"]);
+        assert_eq!((code, errors.contains("no unique names")), (Some(0), warns));
+    }
+    cluster.stdout_of(&["groups", "delete", "q", "workers"]);
     assert_eq!(
         cluster.stdout_of(&["groups", "delete", "t", "g"]),
         "deleted g of t\n"

@@ -142,6 +142,8 @@ impl Client {
     /// were already acknowledged. It skips records that retention has deleted. An offset beyond the topic's end moves
     /// the group to the next new record.
     ///
+    /// In a queue, ended jobs come back without their unique names, so they can run beside other jobs of those names.
+    ///
     /// Retries for up to `deadline`, but not if a node may already have moved the position: a second attempt would undo
     /// the acknowledgements made since then.
     ///
