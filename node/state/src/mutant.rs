@@ -75,6 +75,8 @@ mutants! {
     HungDiskUnnoticed,
     /// A leader whose disk hangs goes on sending heartbeats.
     HungLeaderStays,
+    /// A leader that cannot save a new term on its full disk claims to lead beside its successor.
+    FullLeaderStays,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.
@@ -84,6 +86,8 @@ mutants! {
     ReadConfirmedEarly,
     /// A leader confirms a follower's strong read although these two nodes do not form a majority.
     ReadWithoutMajority,
+    /// A leader answers a strong read without asking any other node.
+    LeaderReadsAlone,
     /// A node mistakes a damaged last entry for an interrupted write, and votes as if it never had the entry.
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
@@ -350,7 +354,7 @@ pub fn is_broken(mutant: Mutant) -> bool {
     switch::broken() == Some(mutant)
 }
 
-pub(crate) fn is_any_broken() -> bool {
+pub fn is_any_broken() -> bool {
     switch::broken().is_some()
 }
 

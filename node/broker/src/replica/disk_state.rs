@@ -11,12 +11,17 @@ pub(crate) struct DiskState {
     pub(crate) stalled_ms: AtomicU64,
     /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
     pub(crate) is_muted: Arc<AtomicBool>,
+    /// The last term that this node has led with a full disk, while another leader committed entries.
+    pub(crate) replaced_term: AtomicU64,
 }
 
 impl DiskState {
     pub(crate) fn new(is_muted: Arc<AtomicBool>) -> Self {
-        let stalled_ms = AtomicU64::new(0);
-        Self { stalled_ms, is_muted }
+        Self {
+            stalled_ms: AtomicU64::new(0),
+            is_muted,
+            replaced_term: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn stalled_ms(&self) -> u64 {

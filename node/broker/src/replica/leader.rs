@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use wiber_protocol::{ids::RaftId, membership::Member};
 
-use crate::{clock::Elapsed, replica::Replica, rpc::link::Presence};
+use crate::{clock::Elapsed, raft::RaftState, replica::Replica, rpc::link::Presence};
 
 /// A node reports the leader as unknown after a silence of `UNKNOWN_AFTER_TIMEOUTS` × the maximum election timeout.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
@@ -15,6 +15,8 @@ const SUSPICIOUS_HEARTBEATS: u32 = 3;
 const SUSPICION_THRESHOLD: f64 = 8.0;
 /// Minimum pause between two checks whether the leader has failed.
 const SUSPICION_CHECK_PAUSE: Duration = Duration::from_millis(20);
+
+pub(crate) const REPLACED: &str = "the disk is full, so this former leader cannot save the new term and follow its successor; free disk space";
 
 /// The leader that this node knows: this node itself, another node, or none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,11 +99,14 @@ impl Replica {
         }
     }
 
-    /// Explains a missing leader in one special case: an unreachable member has committed entries that this node lacks.
-    /// Only restored data folders cause this.
+    /// Explains a missing leader in two special cases: this node [cannot step down](Self::is_replaced), or an unreachable member
+    /// has committed entries that this node lacks. Only restored data folders cause the latter.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
         if self.leader() != Leader::Unknown || self.out_of_service().is_some() {
             return None;
+        }
+        if self.raft.state(|state| self.is_replaced(state)) {
+            return Some(REPLACED.to_owned());
         }
         let (id, lacks) = self.histories.lacks_entry_of()?;
         let member = self.raft.state(|state| state.member(id).cloned());
@@ -119,6 +124,7 @@ impl Replica {
         self.raft.state(|state| {
             let term = state.term();
             match state.leader() {
+                Some(_) if self.is_replaced(state) => Leader::Unknown,
                 Some(id) if id == self.own => Leader::Own { term },
                 Some(id) => state.member(id).map_or(Leader::Unknown, |member| Leader::Other {
                     id,
@@ -128,6 +134,14 @@ impl Replica {
                 None => Leader::Unknown,
             }
         })
+    }
+
+    /// Returns whether the engine only still leads because it cannot step down. To do so, it must save the new term, and on a
+    /// full disk that write can wait for space.
+    pub(crate) fn is_replaced(&self, state: RaftState<'_>) -> bool {
+        state.is_leader()
+            && state.term() == self.disk.replaced_term.load(Relaxed)
+            && !self.log.log().has_disk_space()
     }
 
     /// Returns whether the leader has sent anything recently.

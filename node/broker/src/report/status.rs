@@ -126,6 +126,7 @@ impl StatusBoard {
         status.term = state.term();
         let leader = state
             .leader()
+            .filter(|_| !replica.is_replaced(state))
             .filter(|_| !replica.disk.is_muted() && (state.is_leader() || replica.hears_leader()));
         status.leader = leader.map(|id| self.names.of(id));
         status.quorum_ack_ms = state
@@ -133,7 +134,8 @@ impl StatusBoard {
             .filter(|_| status.role == Role::Leader)
             .map(millis);
         status.silence_ms = Some(millis(replica.timings.member_silence));
-        status.refuses_records = state.is_leader() && replica.disk_space.is_full();
+        let leads = state.is_leader() && !replica.is_replaced(state);
+        status.refuses_records = leads && replica.disk_space.is_full();
         status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
         let log = replica.log.log();
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
@@ -204,13 +206,13 @@ impl StatusBoard {
         status.warnings.extend(replica.why_no_leader());
         let slow = slowness::timing_warnings(replica, &figures).into_iter();
         status.warnings.extend(slow.map(|slow| slow.warning));
-        if replica.majority_lost.load(Ordering::Relaxed) {
+        if replica.majority_lost.load(Ordering::Relaxed) && !replica.is_replaced(state) {
             let name = &self.local.member.name;
             let lost =
                 format!("no majority answers the leader {name}: it accepts no messages until one does");
             status.warnings.push(lost);
         }
-        if state.is_leader() {
+        if state.is_leader() && !replica.is_replaced(state) {
             self.with_leader_warnings(status, replica);
         }
     }
@@ -493,11 +495,11 @@ impl StatusSource for StatusBoard {
     }
 }
 
-/// Returns the role to report. A leader that has given way because its disk hangs is shown as a follower, although the
+/// Returns the role to report. A leader that has given way because its disk hangs or is full is shown as a follower, although the
 /// Raft engine still considers it the leader.
 fn role(replica: &Replica, state: RaftState<'_>) -> Role {
     match state.role() {
-        Role::Leader if replica.disk.is_muted() => Role::Follower,
+        Role::Leader if replica.disk.is_muted() || replica.is_replaced(state) => Role::Follower,
         role => role,
     }
 }

@@ -1,6 +1,6 @@
 //! Decides which records a full disk accepts. Only a record that has a [`WritePurpose`] may use the reserve.
 //!
-//! A record has a purpose if it deletes something, or if it helps to work off a *queue*. Here that means any topic that
+//! A record has a purpose if it deletes something, removes a user, or helps to work off a *queue*. Here that means any topic that
 //! deletes records once its consumers are done with them. The `match` expressions list every operation, so a new
 //! operation does not compile until its purpose is decided.
 
@@ -8,6 +8,7 @@ use wiber_protocol::{
     group_op::GroupAction,
     job::Steering,
     job_op::{SignalOp, StepAction, StepOp},
+    people::REMOVALS_TOPIC,
     record::Record,
     restore::Restored,
     schedule::ScheduleAction,
@@ -42,6 +43,10 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
     match Command::of(record) {
+        // The user whom an operator removes may be the one who has filled the disk.
+        Command::Publish | Command::Topic(TopicAction::Create { .. }) if topic == REMOVALS_TOPIC => {
+            Some(Consuming)
+        }
         Command::Publish if let Command::Step(op) = Command::of(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),

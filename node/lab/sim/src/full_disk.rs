@@ -6,18 +6,20 @@
 //! - When the disks have free space again, the cluster recovers by itself.
 //!
 //! In some runs, the full disks are copy-on-write disks, on which reserved space does not help. Then only the last two
-//! points are checked, because such a node can write nothing until its disk has free space.
+//! points are checked, because such a node can write nothing until its disk has free space. It must not claim to lead
+//! once it is replaced.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_protocol::config::Retention;
+use wiber_protocol::{config::Retention, status::Role};
 
 use crate::{
     clients::Clients,
     cluster::Cluster,
     count::Count,
     dice::Dice,
+    host::Host,
     say,
     steady::{self, progress},
     wait::{PROGRESS, until},
@@ -98,6 +100,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     if is_copy_on_write {
         world.count(Count::FullCopyOnWriteDisk);
         tokio::time::sleep(FULL).await;
+        check_former_leader(cluster).await;
     } else {
         world.count(Count::FullDiskAlone);
         check_answers(cluster, clients, whose, &full).await;
@@ -111,6 +114,21 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     world.count(Count::RecoversFromFullDisks);
+}
+
+/// Checks that a leader that cannot save a new term does not claim to lead beside its successor.
+pub async fn check_former_leader(cluster: &Cluster) {
+    let leaders = || {
+        let leads = |host: &&Arc<Host>| {
+            host.leads() || host.status().is_some_and(|status| status.role == Role::Leader)
+        };
+        cluster.hosts.iter().filter(leads).count()
+    };
+    if timeout(BOUND, until(|| leaders() <= 1)).await.is_err() {
+        cluster
+            .world
+            .fail("a node with a full disk still claims to lead beside its successor".to_owned());
+    }
 }
 
 /// Checks that every node answers publishes and reads while the disks of the nodes `full` are full.

@@ -18,7 +18,7 @@ mod faults;
 pub mod feature;
 mod filling;
 mod firewall;
-mod full_disk;
+pub mod full_disk;
 mod full_queue;
 mod full_work_queue;
 mod fuzz;

@@ -1,6 +1,9 @@
 //! Keeps the comparisons with all other members up to date, and decides what follows from a conflict.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use wiber_protocol::{
@@ -8,6 +11,7 @@ use wiber_protocol::{
     membership::Member,
     rpc::{HistoryReply, HistoryRequest, Request, Response},
 };
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::Mark;
 
 use super::report;
@@ -17,7 +21,7 @@ use crate::{
         compare::{NO_HASH, between, from_message, is_same},
         standing::{MajorityVerdict, standing},
     },
-    replica::Replica,
+    replica::{Replica, leader::REPLACED},
     rpc::link::Link,
 };
 
@@ -123,12 +127,25 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
 
 /// If this node leads but lacks entries that the member `id` has committed, hands leadership over to that member.
 /// Otherwise this node would commit different entries at the same indexes. This situation arises only after a data
-/// folder was restored.
+/// folder was restored. A leader of an earlier term also lacks entries, until it has stepped down.
 async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
     let Some(missing) = committed.filter(|committed| !replica.log.has(*committed)) else {
         return;
     };
-    if replica.raft.state(|state| state.is_leader()) {
+    let Some(term) = replica
+        .raft
+        .state(|state| state.is_leader().then(|| state.term()))
+    else {
+        return;
+    };
+    if missing.term > term
+        && !replica.log.log().has_disk_space()
+        && !mutant::is_broken(Mutant::FullLeaderStays)
+    {
+        if replica.disk.replaced_term.swap(term, Relaxed) != term {
+            tracing::warn!(target: "raft", "{REPLACED}");
+        }
+    } else {
         let lacks = replica.histories.lacks(missing, id);
         tracing::warn!(target: "raft", "{lacks}: handing leadership over");
         // An error only means that the engine has stopped.
@@ -289,7 +306,10 @@ async fn judge(replica: &Replica) {
 async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {
-        let is_out = matches!(standing, MajorityVerdict::Outvoted(_) | MajorityVerdict::Undecided(_));
+        let is_out = matches!(
+            standing,
+            MajorityVerdict::Outvoted(_) | MajorityVerdict::Undecided(_)
+        );
         let out_of_service = text.clone().filter(|_| is_out);
         *histories.conclusion.write() = text.map(|text| Conclusion {
             standing: standing.clone(),

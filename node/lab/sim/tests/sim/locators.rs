@@ -214,3 +214,26 @@ fn a_damaged_record_is_repaired_before_it_is_returned() {
     assert_eq!(with(None), None);
     assert!(with(Some(Mutant::LocatedRecordUnchecked)).is_some_and(|text| text.contains("other records")));
 }
+
+#[test]
+fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
+    const TEXT: &[u8] = b"round 6 of 7-";
+    let failure = failure(4, async |case| {
+        let (host, all) = (&case.cluster.hosts[0], case.files(".tmp").len());
+        host.set_free_bytes(Some(100 << 20));
+        sleep(SETTLING).await;
+        // All nodes get the same damage, so that none can repair it.
+        for host in case.cluster.hosts.iter() {
+            for (path, bytes) in host.disk().contents() {
+                if let Some(position) = bytes.windows(TEXT.len()).position(|part| part == TEXT) {
+                    host.disk().flip_byte(&path, position);
+                }
+            }
+        }
+        host.set_free_bytes(None);
+        sleep(SETTLING).await;
+        assert!(all > 3, "{all}");
+        assert_eq!(case.files(".tmp").len(), all - 1);
+    });
+    assert_eq!(failure, None);
+}
