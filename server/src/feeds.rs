@@ -162,7 +162,7 @@ impl Feeds {
         let by_offset = name.1.is_some();
         self.find_or(name, || {
             let feed = Feed::new(Numbering::in_cluster(self.tails.cluster()?), position, Some(node));
-            let subscription = self.client.subscribe_to(subscribe).ok()?;
+            let subscription = self.client.subscribe_to(&subscribe.clone().deletions()).ok()?;
             let task = tokio::spawn(fill(feed.clone(), subscription, by_offset, self.recent.clone()));
             Some((feed, Source::Task(AbortOnDropHandle::new(task))))
         })
@@ -224,6 +224,9 @@ async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, 
                 feed.connect(node.into(), 0, 0);
             }
             Detailed::Other(SubscriptionEvent::Disconnected { reason }) => feed.disconnect(reason.into()),
+            Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
+                feed.note_deletion()
+            }
             // What was deleted depends on a reader's position, so each one asks for itself.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
                 return feed.end(Ending::of(subscription.restart()));

@@ -20,7 +20,11 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use self::{order::Order, position::Position, task::SubscriptionTask};
+use self::{
+    order::Order,
+    position::Position,
+    task::{DeletionLines, SubscriptionTask},
+};
 use crate::{Client, Detailed, Inner, Meter, Restart, detailed::Queued, origin::Origin};
 
 /// Maximum number of events that wait for the consumer. When this many wait, the subscription stops receiving.
@@ -47,6 +51,7 @@ pub struct Subscribe {
     start: SubscribeStart,
     order: Option<Duration>,
     table: bool,
+    deletions: bool,
     keys: Option<Result<Keys, LineError>>,
 }
 
@@ -60,6 +65,7 @@ impl Subscribe {
             start: SubscribeStart::New,
             order: None,
             table: false,
+            deletions: false,
             keys: None,
         }
     }
@@ -111,6 +117,15 @@ impl Subscribe {
     #[must_use]
     pub fn keys(mut self, pattern: &str) -> Self {
         self.keys = Some(Keys::matching(pattern));
+        self
+    }
+
+    /// Makes a pattern also report unread records that a purge, the deletion of a topic or a topic's own limits have removed.
+    /// The event is a [`SubscriptionEvent::Skipped`] whose `from` and `to` are the same Lamport time: some later records may be
+    /// missing, and all others follow. Nodes before 0.4.0 do not report this. A single topic always reports its losses.
+    #[must_use]
+    pub fn deletions(mut self) -> Self {
+        self.deletions = true;
         self
     }
 
@@ -210,6 +225,7 @@ impl Subscription {
             unconfirmed: None,
             pending_restart: None,
             is_table: subscribe.table,
+            deletions: (subscribe.deletions && !pattern.is_literal()).then_some(DeletionLines::Asked),
             pattern,
             keys,
             order: subscribe.order.map(|hold| Order::new(hold, meter.clone())),

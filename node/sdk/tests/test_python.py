@@ -338,3 +338,18 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
             assert (producer.await_end(), producer.said("")) == (0, REPLACED)
         worker.process.terminate()
         assert worker.await_end() == 0
+
+
+def test_a_pattern_reports_a_purge_only_on_request(new_queue: str, shared_node: Nodes, start: Start) -> None:
+    with wiber.Client() as client:
+        for name in "ab":
+            client.publish(f"{new_queue}.{name}", name)
+        shared_node.ask(f"TOPIC {new_queue}.a --purge")
+        silent, told = (client.subscribe(f"{new_queue}.*", start=1, deletions=asks) for asks in (False, True))
+        with pytest.raises(wiber.Skipped):
+            next(told)
+        assert next(silent).data == next(told).data == "b"
+    code = f"""new (require("{SDK}/typescript/dist/index.js").Client)()
+      .subscribe("{new_queue}.*", {{ start: 1, deletions: true }})
+      .then((records) => records.next()).catch((error) => console.log(error.name))"""
+    start("node", "-e", code).await_line("Skipped")

@@ -258,9 +258,9 @@ impl Responder<'_> {
         let command = match verbs::parse(line) {
             Ok(Request::Command(command)) => command,
             Ok(Request::ReadBefore(read, before)) => return Box::pin(self.read(&read, before)).await,
-            Ok(Request::Subscribe(command)) => {
+            Ok(Request::Subscribe(command, deletions)) => {
                 self.await_member_changes().await?;
-                return self.subscribe(&command).await;
+                return self.subscribe(&command, deletions).await;
             }
             _ => unreachable!("the reader passes only these requests as lines"),
         };
@@ -275,7 +275,8 @@ impl Responder<'_> {
             }
             Command::Subscribe(subscribe) => {
                 let keys = None;
-                self.subscribe(&KeySubscribeCommand { subscribe, keys }).await?;
+                self.subscribe(&KeySubscribeCommand { subscribe, keys }, false)
+                    .await?;
             }
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,

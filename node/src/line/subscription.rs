@@ -75,6 +75,7 @@ impl Subscription {
                 Err(ReadError::Fetch(FetchError::Incomplete)) => continue,
                 Err(error) => return self.end(error, &cursor.place()).await,
             };
+            self.tell_deletions(&mut cursor).await?;
             let Some(page) = page else {
                 if is_in_table {
                     self.tell(Reply::Live { topic: &self.key.0 }, false).await?;
@@ -168,6 +169,16 @@ impl Subscription {
         };
         tracing::info!(target: "publish", "closed a connection that waits for jobs: {error}");
         self.deliver(None, true).await
+    }
+
+    /// Sends a `DELETED` line if the client has asked for it, and a pattern has lost unread records.
+    async fn tell_deletions(&self, cursor: &mut Following) -> Option<()> {
+        let Some(after) = cursor.deleted_after().await else {
+            return Some(());
+        };
+        // `Reply` is exhaustive, so it has no variant for this line.
+        let line = format!("DELETED {} {after}\n", self.key.0).into_bytes();
+        self.deliver(Some(line.into()), false).await
     }
 
     /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.

@@ -47,6 +47,7 @@ mod table;
 mod tests;
 mod topic;
 mod topics;
+mod trims;
 mod upkeep;
 mod weight;
 
@@ -205,6 +206,7 @@ impl State {
     pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
         self.applied = Some(log_id);
+        self.topics.trims.begin_entry(log_id.index);
         self.jobs.news = JobNews::default();
         if self.index.growing.is_empty() {
             self.index.growing.uncleaned = self.upkeep.chunks.uncleaned;

@@ -1,5 +1,6 @@
 //! Read-only queries that combine several parts of the state.
 
+mod deletions;
 pub(crate) mod find;
 pub(crate) mod jobs;
 pub(crate) mod listing;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use wiber_protocol::lanes::LaneList;
 
-use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, ChoiceLimits};
+use crate::{ChoiceLimits, Consumer, Key, NoteAt, Plan, State, Stream, Topic};
 
 impl State {
     /// Returns whether this node's log contains all records that the state lists. After installing a snapshot, the node

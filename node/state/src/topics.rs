@@ -17,7 +17,7 @@ use wiber_protocol::{
 
 use self::summary::Summary;
 pub use self::summary::Totals;
-use crate::{Invariant, People, Table, Topic, invariant::Checked};
+use crate::{Invariant, People, Table, Topic, invariant::Checked, trims::RecentTrims};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -44,6 +44,7 @@ pub struct Topics {
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
     /// The discarded tables of purged or deleted topics, until [`Self::take_garbage`] takes them.
     garbage: Vec<Table>,
+    pub(crate) trims: RecentTrims,
 }
 
 impl Topics {

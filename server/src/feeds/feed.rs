@@ -95,6 +95,8 @@ struct State {
     failures: u32,
     failure: Arc<str>,
     ending: Option<Ending>,
+    /// How often a pattern has lost records before the feed got them.
+    deletions: u32,
     /// A record wakes only the readers of its key and those of all keys.
     sleepers: BTreeMap<SeatId, (Waker, Option<Arc<AtomicU64>>)>,
     last_seat: u64,
@@ -139,6 +141,7 @@ impl Feed {
             failures: 0,
             failure: Arc::default(),
             ending: None,
+            deletions: 0,
             sleepers: BTreeMap::new(),
             last_seat: 0,
         })))
@@ -180,6 +183,10 @@ impl Feed {
         self.change(|state| {
             (state.node, state.failure, state.failures) = (None, reason, state.failures.wrapping_add(1));
         });
+    }
+
+    pub(super) fn note_deletion(&self) {
+        self.change(|state| state.deletions = state.deletions.wrapping_add(1));
     }
 
     pub(super) fn end(&self, ending: Ending) {
@@ -229,6 +236,8 @@ pub(super) enum Turn {
     Record(Arc<Record>, u64),
     /// The records below this position are only in the log.
     Behind(u64),
+    /// A pattern has lost some records after the position.
+    Deleted,
     Ended(Ending),
 }
 
@@ -243,6 +252,7 @@ pub(super) struct Seat {
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
     /// What the reader was told last.
     pub is_connected: bool,
+    deletions: u32,
     failures: u32,
 }
 
@@ -252,6 +262,7 @@ impl Seat {
         state.last_seat += 1;
         let id = (hash_of(key.as_deref()), state.last_seat);
         let failures = if state.node.is_some() { state.failures } else { 0 };
+        let deletions = state.deletions;
         drop(state);
         Self {
             feed,
@@ -260,6 +271,7 @@ impl Seat {
             floor,
             key: key.map(|key| (key, Arc::default())),
             is_connected: false,
+            deletions,
             failures,
         }
     }
@@ -273,6 +285,9 @@ impl Seat {
             } else {
                 woken_at.load(Relaxed)
             });
+        }
+        if std::mem::replace(&mut self.deletions, state.deletions) != state.deletions {
+            return Poll::Ready(Turn::Deleted);
         }
         let first = state.first.max(self.floor);
         if self.is_connected && self.position >= first {

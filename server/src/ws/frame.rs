@@ -38,7 +38,7 @@ pub(super) enum Frame {
         records: u64,
     },
     /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a
-    /// pattern, both are Lamport times.
+    /// pattern, both are Lamport times. If they are equal, some later records were deleted, and the others follow.
     Skipped(Gap),
     /// With `heartbeat`: the link to the gateway works.
     Heartbeat,

@@ -170,3 +170,56 @@ fn a_malformed_position_is_refused() {
         );
     }
 }
+
+#[test]
+fn a_pattern_reports_the_unread_records_of_a_purge_a_limit_and_a_deleted_topic() {
+    let home = real_node("");
+    let time = || first(&home, "/live/records/*")["logical_time"].take();
+    for (request, body) in [
+        ("POST t/purge", "{}"),
+        ("PATCH t", r#"{"max_records":1}"#),
+        ("DELETE t", ""),
+    ] {
+        let before = time();
+        publish(&home, "old", 2);
+        let after = time();
+        batch(&home, [json!({"topic": "other", "text": "kept"})], 200);
+        call(&home, request, body, 200);
+        for options in ["", "&order=1"] {
+            let mut socket = Socket::open(home.port, &format!("/live/records/*?after={before}{options}"));
+            assert_eq!(next(&mut socket)["event"], "connected");
+            assert_eq!(
+                next(&mut socket),
+                json!({"event": "skipped", "from": before, "to": before}),
+                "{request}"
+            );
+            socket.json_where(|frame| frame["payload"]["topic"] == "other");
+        }
+        let mut socket = Socket::open(home.port, &format!("/live/records/*?after={after}"));
+        assert_eq!(next(&mut socket)["event"], "connected");
+        assert_eq!(next(&mut socket)["payload"]["topic"], "other", "{request}");
+        read_until(
+            &mut send(home.port, &format!("GET /api/events/*?after={before}"), ""),
+            "event: skipped",
+        );
+    }
+}
+
+#[test]
+fn the_live_readers_of_a_pattern_hear_only_of_records_that_they_missed() {
+    let home = real_node("");
+    call(&home, "PUT t", r#"{"max_records":1}"#, 200);
+    let mut sockets = [(); 2].map(|()| Socket::open(home.port, "/live/records/*"));
+    for socket in &mut sockets {
+        assert_eq!(next(socket)["event"], "connected");
+    }
+    for (count, offset) in [(1, 1), (1, 2), (3, 5), (1, 6)] {
+        publish(&home, "new", count);
+        for socket in &mut sockets {
+            if count > 1 {
+                assert_eq!(next(socket)["event"], "skipped");
+            }
+            assert_eq!(next(socket)["payload"]["offset"], offset);
+        }
+    }
+}

@@ -5,6 +5,7 @@
 //! Entries in memory are read at once. Files are read on the blocking pool.
 
 mod collector;
+mod deletions;
 mod matching;
 mod page;
 mod pattern_start;

@@ -28,7 +28,12 @@ pub struct Following {
 
 impl Session {
     /// Starts a subscription. If it asks only for new records, it does not get those that this session wrote earlier.
-    pub async fn follow(&self, command: &KeySubscribeCommand<'_>) -> Result<Following, ReadError> {
+    /// `deletions` turns on [`Following::deleted_after`].
+    pub async fn follow(
+        &self,
+        command: &KeySubscribeCommand<'_>,
+        deletions: bool,
+    ) -> Result<Following, ReadError> {
         let (request, keys) = (
             &command.subscribe,
             command.keys.clone().filter(|keys| !keys.is_all()),
@@ -45,16 +50,25 @@ impl Session {
         let results = subjects
             .as_deref()
             .and_then(|id| ResultFeed::new(&replica, pattern, id, wants_stored));
-        let cursor = match request.start {
+        let next_index = replica.state.read().next_index();
+        let mut cursor = match request.start {
             SubscribeStart::From(offset) if request.table => {
                 replica.follow_table(pattern, keys, Some(offset), own).await
             }
             _ if request.table => replica.follow_table(pattern, keys, None, own).await,
             start => replica.follow(pattern, keys, start, request.kept, own).await,
-        };
+        }?;
+        if deletions {
+            // A reader that starts with the oldest stored record has not asked for those that are deleted already.
+            cursor.report_deletions(if request.start == SubscribeStart::Beginning {
+                next_index
+            } else {
+                0
+            });
+        }
         Ok(Following {
             results: results.map(Box::new),
-            ..self.following(pattern, subjects, cursor?)
+            ..self.following(pattern, subjects, cursor)
         })
     }
 
@@ -87,6 +101,12 @@ impl Following {
     /// See [`Cursor::mark_unchanged`].
     pub fn mark_unchanged(&mut self) {
         self.cursor.mark_unchanged();
+    }
+
+    /// Returns the Lamport time after which unread records of a pattern may have been deleted. Call it after each read, and tell the
+    /// client before it gets the records of that read.
+    pub async fn deleted_after(&mut self) -> Option<u64> {
+        self.cursor.deleted_after().await
     }
 
     /// Waits until there may be new records. Returns `None` if the node stops.

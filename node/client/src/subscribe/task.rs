@@ -49,12 +49,12 @@ impl From<ConnectionError> for Disconnect {
     }
 }
 
-/// Returns the command for the records of a pattern that retention has kept after the Lamport time `after`.
-fn kept_after(pattern: &str, after: u64) -> Command<'_> {
-    Command::Subscribe(SubscribeCommand {
-        kept: true,
-        ..SubscribeCommand::new(pattern, SubscribeStart::After(after))
-    })
+/// Whether the present node is asked for `DELETED` lines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeletionLines {
+    Asked,
+    /// The node is too old.
+    Refused,
 }
 
 pub(super) struct SubscriptionTask {
@@ -70,6 +70,8 @@ pub(super) struct SubscriptionTask {
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<Order>,
     pub(super) is_table: bool,
+    /// `None` unless the application wants to know of deletions in a pattern.
+    pub(super) deletions: Option<DeletionLines>,
     /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
     pub(super) table_end: Option<u64>,
     pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
@@ -151,17 +153,20 @@ impl SubscriptionTask {
         }
     }
 
-    /// Subscribes at the current position.
-    fn subscribe(&mut self, wire: &mut Wire) -> Result<(), ConnectionError> {
+    /// Subscribes at the current position. With `kept`, a pattern starts there although retention has deleted later records.
+    fn subscribe(&mut self, wire: &mut Wire, kept: bool) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
         let command = KeySubscribeCommand {
             subscribe: SubscribeCommand {
                 table: self.table_end.is_some(),
+                kept,
                 ..SubscribeCommand::new(topic, self.position.start())
             },
             keys: self.keys.clone(),
         };
-        wire.queue_with(|out| command.write(out))?;
+        wire.queue_with(|out| {
+            command.write_with_deletions(self.deletions == Some(DeletionLines::Asked), out)
+        })?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.clone_from(&self.origin);
             wire.queue(&Command::Origin { topic })?;
@@ -179,7 +184,8 @@ impl SubscriptionTask {
         let line = self.release_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
-        self.subscribe(&mut wire)?;
+        self.deletions = self.deletions.and(Some(DeletionLines::Asked));
+        self.subscribe(&mut wire, false)?;
         Ok(wire)
     }
 
@@ -211,6 +217,24 @@ impl SubscriptionTask {
         }
     }
 
+    /// Handles a line about the topic's origin or about deletions. Returns false for other lines.
+    async fn take_side_line(&mut self, wire: &mut Wire, line: &str) -> Result<bool, Disconnect> {
+        if let Some(origin) = OriginLine::parse(line) {
+            self.confirm(origin)?;
+        } else if line.starts_with("DELETED ")
+            && let Position::After(to) = self.position
+        {
+            self.emit(Detailed::Other(SubscriptionEvent::Skipped { from: Some(to), to }))
+                .await?;
+        } else if self.deletions == Some(DeletionLines::Asked) && is_from_old_node(line) {
+            self.deletions = Some(DeletionLines::Refused);
+            self.subscribe(wire, false)?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
     /// Receives records from one node until the connection ends.
     async fn follow(&mut self, at: usize) -> Result<(), Disconnect> {
         let client = Arc::clone(&self.client);
@@ -231,8 +255,7 @@ impl SubscriptionTask {
             };
             let line = self.release_until(next).await??;
             let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
-            if let Some(origin) = OriginLine::parse(line) {
-                self.confirm(origin)?;
+            if self.take_side_line(&mut wire, line).await? {
                 continue;
             }
             let event = match Reply::parse(line) {
@@ -288,7 +311,7 @@ impl SubscriptionTask {
                     {
                         // Topics with settings may still have records before `start`.
                         deleted = Some((after, start));
-                        wire.queue(&kept_after(&pattern, after))?;
+                        self.subscribe(&mut wire, true)?;
                     } else {
                         self.skip(&mut wire, start, was_connected).await?;
                     }
@@ -329,7 +352,7 @@ impl SubscriptionTask {
             self.emit(Detailed::Other(SubscriptionEvent::Skipped { from, to: start }))
                 .await?;
         }
-        Ok(self.subscribe(wire)?)
+        Ok(self.subscribe(wire, false)?)
     }
 
     /// Parses a record from a line, and checks that it is the next record of the subscription.

@@ -184,15 +184,18 @@ class Client:
         start: int | datetime | Literal["new", "oldest"] = "new",
         key: str | int | None = None,
         table: bool = False,
+        deletions: bool = False,
     ) -> Subscription:
         """Follows a topic or a pattern, through failovers. With `table`, begins with the value of each key.
 
         To go on where another run has stopped, `start` at the last record's `offset` + 1; in a pattern, its
-        `logical_time` + 1.
+        `logical_time` + 1. With `deletions`, a pattern also raises `Skipped` for a purge or a topic's own limits.
         """
         if key is None:
             warn_of_results(topic)
-        subscription = Subscription(self._cluster, word(topic, "a topic"), start, escaped(key, "a key"), table)
+        subscription = Subscription(
+            self._cluster, word(topic, "a topic"), start, escaped(key, "a key"), table, deletions
+        )
         await subscription._start()
         return subscription
 

@@ -22,7 +22,7 @@ TICK = 0.25
 PATIENT_TICKS = 8
 _BYTES_PER_TICK = 25_000
 _MAX_LINE_BYTES = 32 << 20
-_PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "JOBEND ", "SKIPPED ")
+_PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "JOBEND ", "SKIPPED ", "DELETED ")
 _PASSING = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
 _HINTS = {
     "unknown": "the node does not know this command; upgrade the cluster",

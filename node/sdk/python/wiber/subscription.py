@@ -29,9 +29,18 @@ class Subscription:
     After `Skipped` or `Restarted`, it can go on.
     """
 
-    def __init__(self, cluster: Cluster, topic: str, start: int | datetime | str, key: str | None, table: bool) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        topic: str,
+        start: int | datetime | str,
+        key: str | None,
+        table: bool,
+        deletions: bool = False,
+    ) -> None:
         self._cluster, self._topic, self._options = cluster, topic, {"key": key, "table": table}
         self._is_pattern = is_pattern(topic)
+        self._options["deletions"] = deletions and self._is_pattern
         #: The next offset or logical time. Until a node has named it, `_first` has the options for the start.
         self._next = max(start, 1) if isinstance(start, int) else None
         if isinstance(start, str) and start not in ("new", "oldest"):
@@ -191,6 +200,10 @@ class Subscription:
     async def _take(self, connection: Connection, text: str) -> None:
         if text.startswith("ENDED "):
             connection.close(text)
+        elif text.startswith("DELETED "):
+            # Notices in a row count as one, so that they cannot fill the memory.
+            if not any(isinstance(last, Skipped) for last in list(self._events)[-1:]):
+                self._tell(Skipped(f"records of {self._topic} after {text.split()[2]} may have been deleted unread"))
         elif text.startswith("RECORD "):
             fields = json.loads(text[7:])
             self._tell(Record(fields))

@@ -282,7 +282,7 @@ export class Connection {
   }
 
   #take(text: string): Promise<void> | undefined {
-    if (this.onPush && /^(RECORD|LIVE|LAG|ENDED|JOBEND|SKIPPED) /.test(text)) return this.onPush(text);
+    if (this.onPush && /^(RECORD|LIVE|LAG|ENDED|JOBEND|SKIPPED|DELETED) /.test(text)) return this.onPush(text);
     const first = this.#first;
     if (!first) {
       this.close(text.slice(0, 200));

@@ -22,13 +22,15 @@ export interface SubscribeOptions {
   key?: string | number;
   /** Begins with the value of each key. The default is `false`. */
   table?: boolean;
+  /** Makes a pattern also throw `Skipped` for a purge or a topic's own limits. The default is `false`. */
+  deletions?: boolean;
 }
 
 /** Yields each record once, in order, to `for await`. After `Skipped` or `Restarted`, a new loop can go on. */
 export class Subscription<Data = unknown> implements AsyncIterableIterator<StoredRecord<Data>> {
   readonly #cluster: Cluster;
   readonly #topic: string;
-  readonly #options: { key: string | undefined; table: boolean };
+  readonly #options: { key: string | undefined; table: boolean; deletions?: boolean };
   readonly #isPattern: boolean;
   /** The next offset or logical time. Until a node has named it, `#first` has the options for the start. */
   #next: number | undefined;
@@ -41,10 +43,15 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
   #hasEnded = false;
 
   /** @internal */
-  constructor(cluster: Cluster, topic: string, { start = "new", key, table = false, ...others }: SubscribeOptions) {
+  constructor(
+    cluster: Cluster,
+    topic: string,
+    { start = "new", key, table = false, deletions = false, ...others }: SubscribeOptions,
+  ) {
     refuseOthers(others, "a subscription");
     [this.#cluster, this.#topic, this.#options] = [cluster, topic, { key: escaped(key, "a key"), table }];
     this.#isPattern = isPattern(topic);
+    this.#options.deletions = deletions && this.#isPattern;
     this.#next = typeof start === "number" ? Math.max(start, 1) : undefined;
     const isDate = !(typeof start === "number" || start === "new" || start === "oldest");
     this.#first = isDate ? { since: unix(start) } : { start: start === "oldest" };
@@ -180,6 +187,10 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
 
   #take(connection: Connection, text: string): Promise<void> | undefined {
     if (text.startsWith("ENDED ")) connection.close(text);
+    // Notices in a row count as one, so that they cannot fill the memory.
+    if (text.startsWith("DELETED ") && !(this.#events.at(-1) instanceof Skipped)) {
+      this.#tell(new Skipped(`records of ${this.#topic} after ${text.split(" ")[2]} may have been deleted unread`));
+    }
     if (!text.startsWith("RECORD ")) return;
     const fields: Fields = JSON.parse(text.slice(7));
     this.#tell(new StoredRecord(fields));

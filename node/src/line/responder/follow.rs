@@ -11,13 +11,17 @@ use crate::line::{pages::Form, subscription::Subscription};
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
     /// replaces an earlier `SUBSCRIBE` of the connection to the same topic or pattern.
-    pub(super) async fn subscribe(&mut self, request: &KeySubscribeCommand<'_>) -> Result<(), Disconnected> {
+    pub(super) async fn subscribe(
+        &mut self,
+        request: &KeySubscribeCommand<'_>,
+        deletions: bool,
+    ) -> Result<(), Disconnected> {
         let command = &request.subscribe;
         let (topic, key) = (command.pattern, (command.pattern.to_owned(), Form::Record));
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        match self.wait(self.session.follow(request)).await? {
+        match self.wait(self.session.follow(request, deletions)).await? {
             Ok(following) => {
                 let reply = match following.next() {
                     NextRead::Offset(next) => Reply::Subscribed {

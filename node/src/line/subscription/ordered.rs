@@ -107,6 +107,7 @@ impl Subscription {
                     return self.end(error, &cursor.place()).await;
                 }
             };
+            self.tell_deletions(&mut cursor).await?;
             let is_at_end = records.is_empty();
             let count = records.len();
             for record in records {

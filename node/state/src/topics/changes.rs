@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use wiber_protocol::{settings::TopicPolicy, topic_op::CONVERSATION_PREFIX};
 
-use super::{Topics, summary::SummaryRow};
+use super::{Topics, is_hidden, summary::SummaryRow};
 use crate::{
     Table, Topic,
     now::Now,
@@ -66,6 +66,9 @@ impl Topics {
             }
             (result, dropped)
         });
+        if topic.log_start_offset > start && !is_hidden(name) {
+            self.trims.note(name);
+        }
         let is_reviewed = if self.notes_causes {
             cause != Cause::Consumption
         } else {

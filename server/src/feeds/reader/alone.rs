@@ -34,7 +34,7 @@ impl Alone {
         subscribe: &Subscribe,
         is_near_end: bool,
     ) -> Result<Box<Self>, LineError> {
-        let mut subscription = wanted.client().subscribe_to(subscribe)?;
+        let mut subscription = wanted.client().subscribe_to(&subscribe.clone().deletions())?;
         let events = stream! {
             loop {
                 yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
@@ -75,6 +75,8 @@ impl Alone {
                 SubscriptionEvent::ConnectedAfter { node, logical_time } => {
                     *place = Some((node.as_str().into(), logical_time.saturating_add(1)));
                 }
+                // The pattern goes on. A new feed at this position would report the same deletion again.
+                SubscriptionEvent::Skipped { from, to } if *from == Some(*to) => self.is_near_end = false,
                 SubscriptionEvent::Skipped { .. } => (*place, self.is_near_end) = (None, false),
                 SubscriptionEvent::Disconnected { .. } => *place = None,
                 SubscriptionEvent::Lagging { .. } | SubscriptionEvent::Record(_) => {}

@@ -97,6 +97,11 @@ impl Seated {
                 return Ok(None);
             }
             Turn::Behind(_) => return Err(Ending::Dissolved),
+            Turn::Deleted => SubscriptionEvent::Skipped {
+                from: Some(position - 1),
+                to: position - 1,
+            }
+            .into(),
             Turn::Ended(ending) => return Err(ending),
             Turn::Connected(node) if wanted.sharing == Sharing::Topics => SubscriptionEvent::ConnectedAfter {
                 node: node.to_string(),

@@ -41,6 +41,10 @@ pub(in crate::read) struct PatternCursor {
     progress: Option<(u64, u64, u64)>,
     /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
+    /// The position at the last check for deleted records.
+    checked_place: LogPlace,
+    /// The first entry whose deletions are not checked yet, if the client has asked for that check.
+    pub(super) unchecked_index: Option<u64>,
     pub(super) watch: PatternWatch,
 }
 
@@ -57,11 +61,23 @@ impl PatternCursor {
             is_end: false,
             delivered: 0,
             progress: None,
+            checked_place: place,
+            unchecked_index: None,
         }
     }
 
     pub(super) fn lamport(&self) -> u64 {
         self.place.lamport
+    }
+
+    /// See [`super::Cursor::deleted_after`].
+    pub(super) async fn deleted_after(&mut self, replica: &Replica) -> Option<u64> {
+        let unchecked = self.unchecked_index.as_mut()?;
+        let place = std::mem::replace(&mut self.checked_place, self.place);
+        // The box keeps the check out of the memory of an idle subscription.
+        Box::pin(replica.misses_deleted(&self.pattern, place, unchecked))
+            .await
+            .then_some(place.lamport)
     }
 
     /// Returns whether more matching records may be available.
@@ -142,7 +158,11 @@ impl PatternCursor {
         if std::mem::take(&mut self.is_end) {
             // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Otherwise, if
             // retention has already deleted those entries, the lookup could wrongly report lost records.
+            let is_checked = self.checked_place.next_index == self.place.next_index;
             self.place.next_index = self.place.next_index.max(first_match.min(applied + 1));
+            if is_checked {
+                self.checked_place = self.place;
+            }
         }
         let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
         self.is_end = matches.is_end;

@@ -1,5 +1,5 @@
 //! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them.
-//! Records deleted for any other reason are skipped silently, because one topic's settings must not end a subscription
+//! Records deleted for any other reason are the subject of `deletions.rs`: one topic's settings must not end a subscription
 //! to many topics.
 
 use wiber_protocol::pattern::Pattern;

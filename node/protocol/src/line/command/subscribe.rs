@@ -27,6 +27,8 @@ const GROUP_ORDER: LineError = LineError::Usage("--group cannot be combined with
 const BAD_TABLE: LineError =
     LineError::Usage("--table needs a single topic, and can only be combined with --from");
 const BAD_KEPT: LineError = LineError::Usage("--kept needs a pattern and --after");
+const BAD_DELETIONS: LineError =
+    LineError::Usage("--deletions needs a pattern; a subscription to one topic always reports them");
 const BAD_ORDER: LineError = LineError::Usage("--order is 1 to 60000 milliseconds");
 const BAD_LIMIT: LineError = LineError::Usage("--limit is a number of records from 1 up");
 const BAD_IN_FLIGHT: LineError = LineError::Usage("--max-in-flight is 1 to 1024 records");
@@ -107,15 +109,16 @@ impl<'a> SubscribeCommand<'a> {
 
     pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
         match Self::parse_with_keys(rest)? {
-            (command, None) => Ok(command),
-            (_, Some(_)) => Err(USAGE_SUBSCRIBE),
+            (command, None, false) => Ok(command),
+            _ => Err(USAGE_SUBSCRIBE),
         }
     }
 
-    pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>), LineError> {
+    /// Also returns the keys, and whether the line has `--deletions`.
+    pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>, bool), LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;
-        let (mut start, mut group, mut order) = (None, None, None);
+        let (mut start, mut group, mut order, mut deletions) = (None, None, None, None);
         let (mut ack_timeout, mut max_deliveries, mut max_in_flight) = (None, None, None);
         let (mut limit, mut table, mut kept, mut keys) = (None, None, None, None);
         loop {
@@ -159,6 +162,7 @@ impl<'a> SubscribeCommand<'a> {
                 }
                 "--table" => once(&mut table, (), usage).map(|()| after)?,
                 "--kept" => once(&mut kept, (), usage).map(|()| after)?,
+                "--deletions" => once(&mut deletions, (), usage).map(|()| after)?,
                 "--order" => take_millis(after, &mut order, usage)?,
                 "--ack-timeout" => take_millis(after, &mut ack_timeout, usage)?,
                 "--max-deliveries" => take_number(after, &mut max_deliveries, usage)?,
@@ -197,7 +201,10 @@ impl<'a> SubscribeCommand<'a> {
         if let Some(keys) = &keys {
             keys.check(&command)?;
         }
-        Ok((command, keys))
+        if deletions.is_some() && Pattern::new(pattern).is_ok_and(|pattern| pattern.is_literal()) {
+            return Err(BAD_DELETIONS);
+        }
+        Ok((command, keys, deletions.is_some()))
     }
 
     /// Checks every argument, and refuses arguments that must not be combined.

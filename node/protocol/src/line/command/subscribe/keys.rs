@@ -69,15 +69,25 @@ impl<'a> KeySubscribeCommand<'a> {
     /// Parses a line without its end. Returns `None` unless it is a valid `SUBSCRIBE`; [`crate::line::Command::parse`] then has the
     /// error.
     pub fn parse(line: &'a [u8]) -> Option<Self> {
+        Self::parse_with_deletions(line).map(|(command, _)| command)
+    }
+
+    /// Like [`Self::parse`], and returns whether the line has `--deletions`.
+    pub fn parse_with_deletions(line: &'a [u8]) -> Option<(Self, bool)> {
         let ("SUBSCRIBE", rest) = next_word(str::from_utf8(line).ok()?) else {
             return None;
         };
-        let (subscribe, keys) = SubscribeCommand::parse_with_keys(rest).ok()?;
-        Some(Self { subscribe, keys })
+        let (subscribe, keys, deletions) = SubscribeCommand::parse_with_keys(rest).ok()?;
+        Some((Self { subscribe, keys }, deletions))
     }
 
     /// Appends the line, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.write_with_deletions(false, out)
+    }
+
+    /// Like [`Self::write`]. With `deletions`, asks for a `DELETED` line whenever a pattern loses unread records.
+    pub fn write_with_deletions(&self, deletions: bool, out: &mut Vec<u8>) -> Result<(), LineError> {
         if let Some(keys) = &self.keys {
             keys.check(&self.subscribe)?;
         }
@@ -86,6 +96,9 @@ impl<'a> KeySubscribeCommand<'a> {
             None => {}
             Some(Keys::One(key)) => push_encoded_option(out, "key", key),
             Some(Keys::Matching(pattern)) => push_encoded_option(out, "keys", pattern.as_str()),
+        }
+        if deletions {
+            out.extend_from_slice(b" --deletions");
         }
         out.push(b'\n');
         Ok(())

@@ -1,0 +1,75 @@
+//! Detects when a reader of a pattern misses records because of a purge, a deleted topic or a topic's own limits.
+//!
+//! As for a reader of one topic, only deletions at a topic's start count. The times of deleted records are not kept, so a doubt
+//! counts as a loss.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::pattern::Pattern;
+use wiber_state::{State, Topic};
+
+use super::{FetchError, LogPlace};
+use crate::replica::Replica;
+
+/// One record is read for each topic that may have a loss. More such topics count as a loss without a read.
+const MAX_SUSPECTS: usize = 16;
+
+impl Replica {
+    /// Returns whether the entries from `*unchecked` on may have deleted matching records after `place`. Moves `unchecked` to the
+    /// end of the log.
+    pub(in crate::read) async fn misses_deleted(
+        &self,
+        pattern: &Pattern,
+        place: LogPlace,
+        unchecked: &mut u64,
+    ) -> bool {
+        let is_suspect = |state: &State, name: &str, topic: Option<&Topic>| {
+            pattern.matches(name)
+                && !wiber_state::is_hidden(name)
+                && topic.is_none_or(|topic| state.may_have_trimmed(topic, place.next_index))
+        };
+        let mut suspects = BTreeSet::new();
+        let is_listed = {
+            let state = self.state.read();
+            // The rest of an unfinished entry is checked next time.
+            let end = state.next_index() - u64::from(state.is_walking());
+            let from = std::mem::replace(unchecked, end).max(place.next_index);
+            if place.lamport >= state.lamport {
+                return false;
+            }
+            let trimmed = state.trimmed_since(from);
+            let is_listed = trimmed.is_some();
+            let names = trimmed.into_iter().flatten();
+            suspects.extend(
+                names
+                    .filter(|name| is_suspect(&state, name, state.topics.get(name)))
+                    .cloned(),
+            );
+            is_listed
+        };
+        if !is_listed {
+            let visit = |state: &State, name: &Arc<str>, topic: &Topic| {
+                suspects.extend(is_suspect(state, name, Some(topic)).then(|| name.clone()));
+                suspects.len() > MAX_SUSPECTS
+            };
+            self.find_topic(pattern.prefix(), None, visit).await;
+        }
+        if suspects.len() > MAX_SUSPECTS {
+            return true;
+        }
+        for topic in suspects {
+            // A failed read leaves the doubt.
+            if !self.begins_by(&topic, place.lamport).await.unwrap_or(false) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns whether `topic` still has a record of the Lamport time `lamport` or earlier.
+    async fn begins_by(&self, topic: &str, lamport: u64) -> Result<bool, FetchError> {
+        let start = self.state.read().topics.log_start_offset(topic);
+        let oldest = self.fetch(topic, start, 1, 1).await?;
+        Ok(oldest.first().is_some_and(|record| record.lamport <= lamport))
+    }
+}

@@ -1,0 +1,40 @@
+//! Finds the topics that have lost records at or after an address of the log.
+
+use std::sync::Arc;
+
+use crate::{State, Topic};
+
+impl State {
+    /// Returns the topics whose start has moved in the entry `from` or later, except by the cluster's retention. A topic can
+    /// occur several times. Returns `None` if that entry is too old.
+    pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
+        self.topics.trims.since(from, self.next_index())
+    }
+
+    /// Returns whether a record below the start of `topic` may have had the address `from` or a later one. Ignores the
+    /// records that the cluster's retention has deleted. The answer is exact only in the growing index segment.
+    pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
+        // Nothing is known of the topic that had this name before.
+        if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
+            return true;
+        }
+        if let Some(expired) = self
+            .upkeep
+            .ages
+            .expired
+            .filter(|_| topic.exists() && topic.settings().is_none())
+        {
+            from = from.max(expired.last_index + 1);
+        }
+        let sealed = self
+            .index
+            .segment_at(from)
+            .and_then(|segment| topic.segment_range_from(segment.first_index));
+        let first_offset = match sealed {
+            _ if from < self.index.first_index() => 1,
+            Some(range) => range.base_offset,
+            None => topic.first_offset_in_growing(from),
+        };
+        topic.last_log_index >= from && first_offset < topic.log_start_offset
+    }
+}

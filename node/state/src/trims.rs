@@ -1,0 +1,66 @@
+//! Remembers which topics have recently lost their oldest records, so that a reader of a pattern need not visit all topics
+//! to find a loss. The list is not saved, and `apply` never reads it.
+
+use std::{collections::VecDeque, sync::Arc};
+
+/// Beyond this many trims, the oldest is forgotten. A reader that needs it visits all matching topics instead.
+const MAX_TRIMS: usize = 1_024;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentTrims {
+    /// The index of the entry that has moved a topic's start, and that topic.
+    trims: VecDeque<(u64, Arc<str>)>,
+    /// The list is complete for the entries from `first_index` to just before `next_index`.
+    first_index: u64,
+    next_index: u64,
+}
+
+impl RecentTrims {
+    pub(crate) fn begin_entry(&mut self, log_index: u64) {
+        if std::mem::replace(&mut self.next_index, log_index + 1) != log_index {
+            self.trims.clear();
+            self.first_index = log_index;
+        }
+    }
+
+    pub(crate) fn note(&mut self, topic: &Arc<str>) {
+        if self.trims.back().is_some_and(|(_, last)| last == topic) {
+            self.trims.pop_back();
+        } else if self.trims.len() == MAX_TRIMS
+            && let Some((forgotten, _)) = self.trims.pop_front()
+        {
+            self.first_index = forgotten + 1;
+        }
+        self.trims
+            .push_back((self.next_index.saturating_sub(1), topic.clone()));
+    }
+
+    /// Returns the topics that the entries from `from` to the log's `end` have trimmed, or `None` if they are not all known.
+    pub(crate) fn since(&self, from: u64, end: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
+        let newest = self
+            .trims
+            .iter()
+            .rev()
+            .take_while(move |(index, _)| *index >= from);
+        let is_complete = from >= end || (from >= self.first_index && end == self.next_index);
+        is_complete.then(|| newest.map(|(_, topic)| topic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_may_lack_a_trim_is_refused() {
+        let (mut trims, end) = (RecentTrims::default(), 11 + MAX_TRIMS as u64);
+        assert!(trims.since(5, 10).is_none(), "the state was loaded");
+        for index in 10..end {
+            trims.begin_entry(index);
+            trims.note(&index.to_string().into());
+            assert!(trims.since(9, index + 1).is_none());
+        }
+        let counts = [10, 11, end].map(|from| trims.since(from, end).map(Iterator::count));
+        assert_eq!(counts, [None, Some(MAX_TRIMS), Some(0)]);
+    }
+}
