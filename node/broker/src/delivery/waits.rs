@@ -111,7 +111,7 @@ impl Wait {
                     },
                     group,
                 );
-                WaitCheck::Sleep(Signal::of_end(&self.queue, record.serial.unwrap_or(0)))
+                WaitCheck::Sleep(Signal::of_end(&self.queue, details.serial.unwrap_or(0)))
             }
             Some(view) if self.is_confirmed || view.details.state == JobStatus::Done => {
                 WaitCheck::End(Some(view.into()))
