@@ -148,12 +148,12 @@ impl Roster {
             Event::Join { channel, who } => {
                 self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
                     Pushed::Join(visitor(who))
-                })
+                });
             }
             Event::Leave { channel, who } => {
                 self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
                     Pushed::Leave(visitor(who))
-                })
+                });
             }
             Event::Typing { channel, who, data } => {
                 self.push(

@@ -188,7 +188,7 @@ impl Peer {
             Change::Leave(number) => ended.extend(self.seats.remove_entry(&number)),
             Change::Typing(channel, who, data) => channels.typing(Seat::new(&channel, who), data),
             Change::BeginListing => {
-                (self.knowledge, self.listings) = (Completeness::Listing, self.listings + 1)
+                (self.knowledge, self.listings) = (Completeness::Listing, self.listings + 1);
             }
             Change::EndListing if self.knowledge == Completeness::Listing => {
                 self.knowledge = Completeness::Complete;

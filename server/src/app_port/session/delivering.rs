@@ -39,7 +39,7 @@ impl Session {
                     frames.push(frame);
                 }
                 (MailboxItem::End(channel, ending), Some(user)) => {
-                    self.end(&mut state, user, &channel, ending)
+                    self.end(&mut state, user, &channel, ending);
                 }
                 (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
             }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The keys that a cursor is limited to.
-pub(super) struct FollowedKeys {
+pub(crate) struct FollowedKeys {
     pub keys: Keys,
     pub watch: PatternWatch,
     /// Whether the last read has reached the end of the topic. Then `watch` knows the next wanted offset.
