@@ -223,7 +223,7 @@ impl Responder<'_> {
                     self.out.extend_from_slice(&line);
                 }
                 Some(PendingReply::Stop(asked)) => {
-                    Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?
+                    Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?;
                 }
                 Some(PendingReply::Revoke(names)) => Box::pin(self.revoke(names)).await?,
                 Some(PendingReply::Quit) => {
