@@ -1,6 +1,7 @@
 //! The trace events of changes to the log.
 
 use wiber_protocol::event::EventKind;
+use wiber_state::mutant;
 
 use super::{convert, entry::LogEntry, types::Payload};
 use crate::observe::trace::Trace;
@@ -36,11 +37,20 @@ fn is_followed(entry: &LogEntry) -> bool {
 pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
+    // The lessons show this text, and their deliberate bugs do lose acknowledged entries.
+    let promise = if mutant::is_any_broken() {
+        ""
+    } else {
+        ". No publisher got an OK for that, so nothing acknowledged is lost"
+    };
     trace.entries(EventKind::Fault, term, first..=last, |event| {
-        let entries = if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") };
+        let entries = if first == last {
+            format!("entry {first}")
+        } else {
+            format!("entries {first} to {last}")
+        };
         event.detail = Some(format!(
-            "discards its uncommitted {entries}, which the new leader does not have. No publisher got an OK for that, so nothing \
-             acknowledged is lost"
+            "discards its uncommitted {entries}, which the new leader does not have{promise}"
         ));
     });
 }

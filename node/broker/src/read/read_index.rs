@@ -47,6 +47,9 @@ impl Replica {
     /// Returns the id of a committed entry that is at least as new as every entry committed before this call.
     pub async fn read_index(&self) -> Result<LogId, ReadIndexError> {
         match self.leader() {
+            Leader::Own { .. } if mutant::is_broken(Mutant::LeaderReadsAlone) => {
+                self.log.committed().ok_or(ReadIndexError::NoLeader)
+            }
             Leader::Own { .. } => self.own_read_index().await,
             Leader::Other { id, member, .. } => {
                 let is_understood = self

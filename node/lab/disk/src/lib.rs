@@ -185,6 +185,20 @@ impl MemoryDisk {
         inner.fail_next = None;
     }
 
+    /// Makes the next [`Self::crash`] lose all writes that are unsynced now.
+    pub fn doom_unsynced(&self) {
+        for content in &mut self.inner.lock().files {
+            content.unsynced.clear();
+        }
+    }
+
+    /// Returns whether the synced data of any file contains `bytes`, which must not be empty.
+    pub fn has_synced(&self, bytes: &[u8]) -> bool {
+        let inner = self.inner.lock();
+        let mut files = inner.durable_names.values().map(|file| &inner.files[*file]);
+        files.any(|file| file.durable.windows(bytes.len()).any(|window| window == bytes))
+    }
+
     /// Returns the contents of all files, including unsynced changes.
     pub fn contents(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let inner = self.inner.lock();

@@ -127,7 +127,8 @@ impl SimFile {
     /// find it. The first sync of a new log segment is never skipped, because that loss would be too easy to find.
     fn is_skipped(&self) -> bool {
         let is_entries = self.path.extension().is_some_and(|extension| extension == "seg");
-        let is_vote = self.path.file_name().is_some_and(|name| name == "vote");
+        // A new file keeps its temporary path here, `vote.tmp`.
+        let is_vote = self.path.file_stem().is_some_and(|name| name == "vote");
         (is_entries && mutant::is_broken(Mutant::NoFsyncBeforeAck))
             || (is_vote && mutant::is_broken(Mutant::VoteNotSynced))
     }

@@ -69,7 +69,9 @@ fn faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
             (&[Fault::Split, Fault::OneWay, Fault::Pause], 1_500)
         }
         Mutant::SnapshotAtLastApplied => (&[Fault::Wipe], 1_500),
-        Mutant::ReadWithoutMajority | Mutant::ReadConfirmedEarly => (&[Fault::HeldAnswers], 3_000),
+        Mutant::ReadWithoutMajority | Mutant::ReadConfirmedEarly | Mutant::LeaderReadsAlone => {
+            (&[Fault::HeldAnswers], 3_000)
+        }
         Mutant::LostTailForgotten => (&[Fault::DamagedLastEntry], 3_000),
         Mutant::DamageNotRepaired => (&[Fault::Rot], 1_500),
         Mutant::FilesNotScrubbed => (&[Fault::FileRot], 1_500),

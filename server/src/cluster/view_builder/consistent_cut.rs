@@ -134,6 +134,14 @@ impl TrackedNode {
 }
 
 impl ViewBuilder {
+    /// Shows the newest reports at once, even if they contradict each other.
+    pub(crate) fn show_newest(&mut self) {
+        for node in &mut self.nodes {
+            node.reports.show(node.reports.newest());
+            node.throttle.raise(Urgency::Immediate);
+        }
+    }
+
     /// Decides again which node leads, and which reports are shown.
     pub(super) fn update_cut(&mut self) {
         self.mark_deposed();

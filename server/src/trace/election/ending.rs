@@ -75,7 +75,7 @@ fn settles(facts: &ElectionFacts<'_>, commit: &TraceEvent, first_index: Option<u
     } else {
         format!(
             "Every acknowledged message is still there. An unacknowledged message that had reached {winner} is now \
-                 committed too{inherited}. Any other is dropped: its publisher got no OK and sends it again."
+                 committed too{inherited}. Any other is dropped, and a publisher that got no OK sends it again."
         )
     };
     Draft::new(

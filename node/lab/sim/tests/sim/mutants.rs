@@ -79,6 +79,11 @@ fn a_strong_read_that_an_old_answer_confirms_is_detected() {
 }
 
 #[test]
+fn a_strong_read_that_the_leader_answers_alone_is_detected() {
+    is_detected_as(Mutant::LeaderReadsAlone, "confirmed the read index");
+}
+
+#[test]
 fn a_strong_read_that_a_minority_confirms_is_detected() {
     is_detected_as(Mutant::ReadWithoutMajority, "without a majority");
 }

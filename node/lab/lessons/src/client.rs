@@ -1,0 +1,159 @@
+//! The client of a lesson. It speaks the line protocol, keeps every answer, and finds the harm in these answers alone.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tokio::task::JoinHandle;
+use wiber_api::recording::Told;
+use wiber_sim::clients::Wire;
+
+pub(crate) const TOPIC: &str = "orders";
+/// Longer than any timeout of a node.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A request. A message's text is also its id.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Request {
+    Publish(&'static str),
+    /// A strong read of the whole topic.
+    Read,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// An `OK` line, up to the message's id.
+    Stored(String),
+    Messages(Vec<String>),
+    /// Any other final line.
+    Error(String),
+    Disconnected,
+}
+
+/// How a read contradicts the earlier answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// The read lacks a message that was acknowledged.
+    Missing(&'static str),
+    Twice(&'static str),
+}
+
+struct Call {
+    request: Request,
+    node: String,
+    task: JoinHandle<Result<Answer>>,
+    answer: Option<Answer>,
+}
+
+#[derive(Default)]
+pub(crate) struct Client {
+    calls: Vec<Call>,
+}
+
+impl Client {
+    pub(crate) fn send(&mut self, wire: Wire, request: Request) {
+        self.calls.push(Call {
+            request,
+            node: wire.node.clone(),
+            task: tokio::spawn(exchange(wire, request)),
+            answer: None,
+        });
+    }
+
+    /// Takes the answers that have arrived.
+    pub(crate) async fn receive(&mut self) -> Result<()> {
+        for call in &mut self.calls {
+            if call.answer.is_none() && call.task.is_finished() {
+                call.answer = Some((&mut call.task).await??);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn last_answer(&self) -> Option<&Answer> {
+        self.calls.last()?.answer.as_ref()
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.calls.iter().any(|call| call.answer.is_none())
+    }
+
+    /// Returns the message of each publish.
+    pub(crate) fn published(&self) -> impl Iterator<Item = &'static str> {
+        self.calls.iter().filter_map(|call| match call.request {
+            Request::Publish(message) => Some(message),
+            Request::Read => None,
+        })
+    }
+
+    pub(crate) fn has_ok(&self, message: &'static str) -> bool {
+        self.calls.iter().any(|call| call.acknowledges(message))
+    }
+
+    /// Judges the last answer, which must be that of a read.
+    pub(crate) fn harm(&self) -> Result<Option<Harm>> {
+        let Some(Answer::Messages(read)) = self.last_answer() else {
+            anyhow::bail!("the last answer is no read: {:?}", self.last_answer());
+        };
+        let judge = |message| match read.iter().filter(|text| *text == message).count() {
+            0 if self.has_ok(message) => Some(Harm::Missing(message)),
+            0 | 1 => None,
+            _ => Some(Harm::Twice(message)),
+        };
+        Ok(self.published().find_map(judge))
+    }
+
+    /// Describes all calls. With a `harm`, marks the two that contradict each other: the message's OK and the last read.
+    pub(crate) fn told(&self, harm: Option<Harm>) -> Vec<Told> {
+        let describe = |(place, call): (usize, &Call)| Told {
+            request: match call.request {
+                Request::Publish(message) => format!("publish {message} to {}", call.node),
+                Request::Read => format!("read from {}", call.node),
+            },
+            answer: call.answer.as_ref().map(|answer| match answer {
+                Answer::Stored(line) | Answer::Error(line) => line.clone(),
+                Answer::Messages(texts) => texts.join(", "),
+                Answer::Disconnected => "no answer: the connection broke".to_owned(),
+            }),
+            harmed: harm.is_some_and(|(Harm::Missing(message) | Harm::Twice(message))| {
+                call.acknowledges(message) || place + 1 == self.calls.len()
+            }),
+        };
+        self.calls.iter().enumerate().map(describe).collect()
+    }
+}
+
+impl Call {
+    fn acknowledges(&self, message: &'static str) -> bool {
+        self.request == Request::Publish(message) && matches!(self.answer, Some(Answer::Stored(_)))
+    }
+}
+
+async fn exchange(mut wire: Wire, request: Request) -> Result<Answer> {
+    let command = match request {
+        Request::Publish(id) => format!("PUBLISH {TOPIC} {} --id {id}\n{id}", id.len()),
+        Request::Read => format!("READ {TOPIC} --from 1 --strong"),
+    };
+    wire.send(&command).await.context("the node does not listen")?;
+    let mut texts = Vec::new();
+    while let Some(line) = wire.line(PATIENCE).await {
+        match line.split_once(' ') {
+            Some(("RECORD", record)) => {
+                let record: serde_json::Value = serde_json::from_str(record)?;
+                texts.push(
+                    record["text"]
+                        .as_str()
+                        .context("a record has no text")?
+                        .to_owned(),
+                );
+            }
+            Some(("OK", _)) if request == Request::Read => return Ok(Answer::Messages(texts)),
+            Some(("OK", _)) => {
+                return Ok(Answer::Stored(
+                    line.split(' ').take(3).collect::<Vec<_>>().join(" "),
+                ));
+            }
+            _ => return Ok(Answer::Error(line)),
+        }
+    }
+    Ok(Answer::Disconnected)
+}

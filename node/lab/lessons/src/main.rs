@@ -1,0 +1,151 @@
+//! `wiber-lessons`: records the lessons of `docs/lessons.md`. The real nodes run in the simulator, and the gateway's own
+//! code makes the frames from their reports.
+
+mod client;
+mod scripts;
+mod stage;
+mod watcher;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Parser;
+use wiber_api::recording::{Cursor, EXTENSION, Lesson, Recording};
+use wiber_sim::run::{Plan, catch_panics, run_in};
+use wiber_state::mutant::{Mutant, break_promise};
+
+use self::{
+    scripts::{SCRIPTS, Script, opening},
+    stage::Stage,
+};
+
+/// Every gateway embeds the files, so a larger one is an error.
+const MAX_BYTES: usize = 128_000;
+/// The words with which nodes and gateway say that a discarded entry does no harm. A broken run must not have them.
+const REASSURANCE: &str = "publisher got an OK";
+
+/// Record the lessons, and check that each run has its ending
+#[derive(Parser)]
+struct Args {
+    /// The folder of the files
+    folder: PathBuf,
+    /// Write nothing, and fail if a file has other steps than the new recording
+    #[arg(long)]
+    check: bool,
+    /// Record only this run, such as vote-broken, and print the simulator's trace
+    #[arg(long, value_name = "RUN")]
+    trace: Option<String>,
+    /// The seed of the simulations
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+fn main() -> Result<ExitCode> {
+    let args = Args::parse();
+    catch_panics();
+    let mut runs = Vec::new();
+    for script in &SCRIPTS {
+        runs.push((format!("{}-intact", script.name), script, None));
+        runs.extend(
+            script
+                .bug
+                .map(|bug| (format!("{}-broken", script.name), script, Some(bug))),
+        );
+    }
+    runs.retain(|(name, ..)| args.trace.as_ref().is_none_or(|only| only == name));
+    ensure!(
+        !runs.is_empty(),
+        "no run has this name: give a file's name without .{EXTENSION}"
+    );
+    let mut code = ExitCode::SUCCESS;
+    for (name, script, bug) in runs {
+        let path = args.folder.join(&name).with_extension(EXTENSION);
+        match record(script, bug, &args).and_then(|bytes| keep(bytes, &path, args.check)) {
+            Ok(ending) => println!("{name}: {ending}"),
+            Err(error) => {
+                println!("{name} FAILED: {error:#}\nreplay: ./dev lessons --check --trace {name}");
+                code = ExitCode::FAILURE;
+            }
+        }
+    }
+    Ok(code)
+}
+
+/// Plays a script, and returns its file.
+fn record(script: &Script, bug: Option<(Mutant, &str)>, args: &Args) -> Result<Vec<u8>> {
+    let (mutant, instead) = bug.unzip();
+    let plan = Plan {
+        seed: args.seed,
+        broken: None,
+        is_kept: args.trace.is_some(),
+    };
+    let mut file = None;
+    let outcome = run_in(plan, async |world| {
+        let played = async {
+            let mut stage = Stage::new(world, script.nodes).await?;
+            opening(&mut stage).await?;
+            break_promise(mutant);
+            (script.play)(&mut stage, mutant.is_some()).await?;
+            stage.save(script.title, script.rule, instead)
+        };
+        file = Some(played.await);
+    });
+    print!("{}", outcome.trace);
+    if let Some(failure) = outcome.failure {
+        bail!(failure);
+    }
+    file.context("the simulation ended early")?
+}
+
+/// Writes the file, or compares it with the existing one. Returns the run's last sentence.
+fn keep(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<String> {
+    let mut lesson = replay(bytes.clone())?;
+    if only_checks {
+        let kept = replay(fs::read(path).with_context(|| format!("cannot read {}", path.display()))?)?;
+        ensure!(
+            kept == lesson,
+            "{} is out of date: run ./dev lessons",
+            path.display()
+        );
+    } else {
+        fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(lesson.captions.pop().context("the lesson has no step")?.sentence)
+}
+
+/// Plays a file as the page does, and checks its ending. Returns the lesson without its frame numbers, which change
+/// with any timing.
+fn replay(bytes: Vec<u8>) -> Result<Lesson> {
+    ensure!(
+        bytes.len() <= MAX_BYTES,
+        "the file has {} bytes: shorten the script",
+        bytes.len()
+    );
+    let recording = Recording::open(bytes)?;
+    let mut lesson = recording
+        .about()
+        .lesson
+        .clone()
+        .context("the file is no lesson")?;
+    let is_broken = lesson.broken.is_some();
+    ensure!(lesson.captions.last().is_some_and(|last| last.harm == is_broken));
+    let mut cursor = Cursor::default();
+    for caption in &mut lesson.captions {
+        let frame = cursor.seek(&recording, std::mem::take(&mut caption.frame))?;
+        if is_broken {
+            let texts = serde_json::to_string(&(&frame.view, recording.about()))?;
+            ensure!(!texts.contains(REASSURANCE), "the narration denies the loss");
+        } else {
+            let mut lights = frame.checks.iter().flat_map(|checks| &checks.lights);
+            ensure!(
+                lights.all(|light| light.violation.is_none()),
+                "an intact run breaks an invariant"
+            );
+        }
+    }
+    Ok(lesson)
+}

@@ -1,0 +1,368 @@
+//! The lessons. The intact and the broken run of a lesson have the same faults. A script asserts what its sentences
+//! claim, and its client repeats a request only if it got no OK.
+
+use std::pin::Pin;
+
+use anyhow::{Result, ensure};
+use wiber_state::mutant::{Mutant, break_promise};
+
+use crate::{
+    client::{
+        Answer,
+        Harm::{Missing, Twice},
+        Request::{Publish, Read},
+    },
+    stage::Stage,
+};
+
+type Playing<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
+
+pub(crate) struct Script {
+    /// The start of the files' names.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) rule: &'static str,
+    /// The bug of the broken run, and what the nodes then do.
+    pub(crate) bug: Option<(Mutant, &'static str)>,
+    pub(crate) nodes: u16,
+    /// Plays what follows [`opening`]. The second argument is true in the broken run.
+    pub(crate) play: fn(&mut Stage, bool) -> Playing<'_>,
+}
+
+pub(crate) const SCRIPTS: [Script; 6] = [
+    Script {
+        name: "majority",
+        title: "Answer before a majority has it",
+        rule: "The leader answers OK only when a majority of the nodes has stored the message.",
+        bug: Some((
+            Mutant::AckBeforeQuorum,
+            "The leader answers OK as soon as it has sent the message to its followers.",
+        )),
+        nodes: 3,
+        play: |stage, is_broken| Box::pin(majority(stage, is_broken)),
+    },
+    Script {
+        name: "flush",
+        title: "Answer before the flush",
+        rule: "A node confirms a message only after it has flushed the message to its disk.",
+        bug: Some((
+            Mutant::NoFsyncBeforeAck,
+            "The nodes confirm a message that is only in their memory.",
+        )),
+        nodes: 3,
+        play: |stage, is_broken| Box::pin(flush(stage, is_broken)),
+    },
+    Script {
+        name: "vote",
+        title: "Forget a vote",
+        rule: "A node flushes its vote to its disk before it answers, so that it remembers the vote after a restart.",
+        bug: Some((
+            Mutant::VoteNotSynced,
+            "The nodes keep their votes only in memory.",
+        )),
+        nodes: 3,
+        play: |stage, is_broken| Box::pin(vote(stage, is_broken)),
+    },
+    Script {
+        name: "read",
+        title: "Read without asking a majority",
+        rule: "Before a leader answers a read, it asks a majority whether it still leads.",
+        bug: Some((
+            Mutant::LeaderReadsAlone,
+            "A leader answers a read from its own log, without asking any other node.",
+        )),
+        nodes: 3,
+        play: |stage, is_broken| Box::pin(read(stage, is_broken)),
+    },
+    Script {
+        name: "dedup",
+        title: "Retry without dedup",
+        rule: "The nodes remember the id of each message, and skip a repeat of that id.",
+        bug: Some((Mutant::DedupOff, "The nodes ignore ids, and store every copy.")),
+        nodes: 3,
+        play: |stage, is_broken| Box::pin(dedup(stage, is_broken)),
+    },
+    Script {
+        name: "partition",
+        title: "A partition of two and three",
+        rule: "Only the side with a majority commits, and its entries replace those of the minority.",
+        bug: None,
+        nodes: 5,
+        play: |stage, _| Box::pin(partition(stage)),
+    },
+];
+
+/// The first step of every lesson. All rules still hold.
+pub(crate) async fn opening(stage: &mut Stage) -> Result<()> {
+    let [leader] = stage.roles()?;
+    stage.store(leader, "order-1").await?;
+    stage.say(format!(
+        "{leader} leads, and every node has the client’s first message, order-1, on its disk."
+    ))
+}
+
+async fn majority(stage: &mut Stage, is_broken: bool) -> Result<()> {
+    let [old, second, third] = stage.roles()?;
+    stage.isolate(&[old]);
+    stage.wait(20).await?;
+    stage.say(format!("The network cuts {old} off from {second} and {third}."))?;
+
+    stage.send(old, Publish("order-2"))?;
+    stage.wait(50).await?;
+    ensure!(stage.client.has_ok("order-2") == is_broken);
+    stage.say(if is_broken {
+        format!("The client publishes order-2, and {old} answers OK although no other node has it.")
+    } else {
+        format!("The client publishes order-2, and {old} does not answer because no other node has it.")
+    })?;
+
+    // The next leader must not have the bug: with some timings, it would trip an assertion of the Raft engine.
+    break_promise(None);
+    stage.power_off(&[old]).await?;
+    stage.say(format!("{old} fails, and with it the only copy of order-2."))?;
+
+    let [new, other] = stage.elect([second, third]).await?;
+    stage.catch_up(new, &[other]).await?;
+    stage.say(format!(
+        "{second} and {third} elect {new}, which has never seen order-2 and commits another entry in its place."
+    ))?;
+
+    if is_broken {
+        let ending = "order-2 is lost: the client got an OK for it, but a read returns only order-1.";
+        return stage.end(new, Some(Missing("order-2")), ending).await;
+    }
+    stage.store(new, "order-2").await?;
+    stage.say(format!(
+        "The client got no OK, so it sends order-2 again, and {new} answers once {other} has it too."
+    ))?;
+    stage
+        .end(new, None, "Nothing is lost: a read returns both messages.")
+        .await
+}
+
+async fn flush(stage: &mut Stage, is_broken: bool) -> Result<()> {
+    let all @ [leader, _, _] = stage.roles()?;
+    stage.store(leader, "order-2").await?;
+    stage.say(if is_broken {
+        "The client publishes order-2, and gets an OK while the nodes have it only in memory."
+    } else {
+        "The client publishes order-2, and gets an OK after a majority has flushed it to disk."
+    })?;
+
+    stage.power_off(&all).await?;
+    stage.say("The power fails on all three machines, and only their disks keep anything.")?;
+
+    stage.power_on(&all).await?;
+    let [new, others @ ..] = stage.elect(all).await?;
+    stage.catch_up(new, &others).await?;
+    stage.say(format!(
+        "The nodes start again from their disks, and elect {new}."
+    ))?;
+
+    if is_broken {
+        let ending = "order-2 is lost: the client got an OK for it, but no disk has it, and a read returns only order-1.";
+        return stage.end(new, Some(Missing("order-2")), ending).await;
+    }
+    stage
+        .end(new, None, "Nothing is lost: a read returns both messages.")
+        .await
+}
+
+async fn vote(stage: &mut Stage, is_broken: bool) -> Result<()> {
+    let [old, second, third] = stage.roles()?;
+    stage.isolate(&[old]);
+    stage.wait(20).await?;
+    stage.say(format!("The network cuts {old} off from {second} and {third}."))?;
+
+    let [new, voter] = stage.elect([second, third]).await?;
+    let (earlier, term) = (stage.status(old).term, stage.status(new).term);
+    stage.say(format!("{voter} votes for {new} in term {term}, and so promises to refuse {old}, the leader of term {earlier}."))?;
+
+    // The new leader's first entry is still on its way. It would tell the voter of the new term.
+    stage.cut(|_, _| true);
+    stage.power_off(&[voter]).await?;
+    stage.say(format!(
+        "{voter} loses power just after its vote, and {new} is cut off too."
+    ))?;
+
+    stage.power_on(&[voter]).await?;
+    ensure!(stage.status(voter).term == if is_broken { earlier } else { term });
+    stage.say(if is_broken {
+        format!("{voter} starts again in term {earlier}, because it has forgotten its vote.")
+    } else {
+        format!("{voter} starts again in term {term}, because its vote is on its disk.")
+    })?;
+
+    stage.isolate(&[new]);
+    if !is_broken {
+        stage
+            .until("the old leader steps down", |stage| {
+                stage.status(old).term >= term
+            })
+            .await?;
+        stage.say(format!(
+            "{old} reaches {voter} again, is refused, and steps down."
+        ))?;
+        let [leader, follower] = stage.elect([old, voter]).await?;
+        stage.catch_up(leader, &[follower]).await?;
+        stage.store(leader, "order-2").await?;
+        let latest = stage.status(leader).term;
+        stage.say(format!(
+            "The two elect {leader} for term {latest}, and the client gets an OK for order-2."
+        ))?;
+        stage.isolate(&[]);
+        stage.power_off(&[old]).await?;
+        stage.until("the voter leads", |stage| stage.leads(voter)).await?;
+        stage.catch_up(voter, &[new]).await?;
+        stage.say(format!(
+            "{old} fails and {new} is back, but term {term} is over, so {new} copies order-2 from {voter}."
+        ))?;
+        return stage
+            .end(new, None, "Nothing is lost: a read returns both messages.")
+            .await;
+    }
+    stage
+        .until("the voter answers the old leader", |stage| {
+            stage
+                .status(old)
+                .peers
+                .iter()
+                .any(|peer| peer.last_ack_ms.is_some_and(|ms| ms < 100))
+        })
+        .await?;
+    stage.settle().await?;
+    stage.ask(old, Publish("order-2")).await?;
+    ensure!(stage.client.has_ok("order-2") && stage.status(old).term == earlier && stage.leads(new));
+    stage.say(format!("{old} reaches {voter} again, which follows it against its promise, so the client gets an OK for order-2."))?;
+
+    // The voter must not learn of the commit, or it would refuse to discard the entry.
+    stage.isolate(&[old]);
+    stage.power_off(&[old]).await?;
+    stage.catch_up(new, &[voter]).await?;
+    stage.say(format!(
+        "{old} fails and {new} is back, and as the leader of the later term it overwrites order-2 on {voter}."
+    ))?;
+    let ending = "order-2 is lost: the client got an OK for it, but a read returns only order-1.";
+    stage.end(new, Some(Missing("order-2")), ending).await
+}
+
+async fn read(stage: &mut Stage, is_broken: bool) -> Result<()> {
+    let [old, second, third] = stage.roles()?;
+    stage.isolate(&[old]);
+    stage.wait(20).await?;
+    stage.say(format!(
+        "The network cuts {old} off from {second} and {third}, but the client still reaches all three."
+    ))?;
+
+    let [new, other] = stage.elect([second, third]).await?;
+    stage.catch_up(new, &[other]).await?;
+    ensure!(stage.leads(old));
+    stage.say(format!(
+        "{second} and {third} elect {new}, while {old} still believes that it leads."
+    ))?;
+
+    stage.store(new, "order-2").await?;
+    stage.say(format!(
+        "The client publishes order-2 to {new}, and gets an OK because a majority has it."
+    ))?;
+
+    if is_broken {
+        let ending = format!(
+            "The read is stale: {old} answers alone and leaves out order-2, for which the client already has an OK."
+        );
+        return stage.end(old, Some(Missing("order-2")), ending).await;
+    }
+    ensure!(matches!(stage.ask(old, Read).await?, Answer::Error(_)));
+    stage.say(format!(
+        "The client reads from {old}, which reaches no majority and so refuses the read."
+    ))?;
+    stage
+        .end(
+            new,
+            None,
+            format!("No read is stale: the client asks {new} instead, and gets both messages."),
+        )
+        .await
+}
+
+async fn dedup(stage: &mut Stage, is_broken: bool) -> Result<()> {
+    let [old, second, third] = stage.roles()?;
+    let before = stage.status(old).last_log_index;
+    stage.send(old, Publish("order-2"))?;
+    stage
+        .until("the followers store the message", |stage| {
+            [second, third]
+                .iter()
+                .all(|node| stage.status(*node).flushed_index > before)
+        })
+        .await?;
+    stage.say(format!("The client publishes order-2, the followers store it, and their confirmations are on the way to {old}."))?;
+
+    stage.power_off(&[old]).await?;
+    ensure!(stage.client.last_answer() == Some(&Answer::Disconnected));
+    stage.say(format!(
+        "{old} fails before it answers, so the client cannot know whether order-2 is stored."
+    ))?;
+
+    let [new, other] = stage.elect([second, third]).await?;
+    stage.catch_up(new, &[other]).await?;
+    stage.say(format!(
+        "{second} and {third} elect {new}, which has order-2 and commits it."
+    ))?;
+
+    stage.store(new, "order-2").await?;
+    if is_broken {
+        stage.say(
+            "The client sends order-2 again with the same id, and the nodes store it as a new message.",
+        )?;
+        let ending = "order-2 is doubled: the client placed it once, but a read returns it twice.";
+        return stage.end(new, Some(Twice("order-2")), ending).await;
+    }
+    stage.say(
+        "The client sends order-2 again with the same id, and the nodes recognise the id and skip the copy.",
+    )?;
+    stage
+        .end(new, None, "Nothing is doubled: a read returns each message once.")
+        .await
+}
+
+async fn partition(stage: &mut Stage) -> Result<()> {
+    let [old, follower, third, fourth, fifth] = stage.roles()?;
+    stage.isolate(&[old, follower]);
+    stage.wait(20).await?;
+    stage.say(format!("The network splits, with {old} and {follower} on one side and {third}, {fourth} and {fifth} on the other."))?;
+
+    let before = stage.status(follower).flushed_index;
+    for message in ["order-2", "order-3"] {
+        stage.send(old, Publish(message))?;
+        stage.wait(50).await?;
+    }
+    ensure!(stage.status(follower).flushed_index == before + 2);
+    stage.say(format!("{old} and {follower} store order-2 and order-3, but two of five are no majority, so the client gets no OK."))?;
+
+    let [new, others @ ..] = stage.elect([third, fourth, fifth]).await?;
+    stage.catch_up(new, &others).await?;
+    stage.say(format!("The other three are a majority, and elect {new}."))?;
+
+    stage.store(new, "order-4").await?;
+    stage.say(format!(
+        "{new} commits order-4, so the two sides now have different entries at the same index."
+    ))?;
+
+    stage.isolate(&[]);
+    stage.catch_up(new, &[old, follower]).await?;
+    stage
+        .until("every publish has an answer", |stage| !stage.client.is_waiting())
+        .await?;
+    ensure!(!stage.client.has_ok("order-2") && !stage.client.has_ok("order-3"));
+    stage.say(format!(
+        "The network heals, and {old} and {follower} replace order-2 and order-3 with the entries of {new}."
+    ))?;
+
+    for message in ["order-2", "order-3"] {
+        stage.store(new, message).await?;
+    }
+    let ending =
+        "Nothing is lost: the client repeats the two messages that got no OK, and a read returns all four.";
+    stage.end(new, None, ending).await
+}

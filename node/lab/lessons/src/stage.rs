@@ -1,0 +1,296 @@
+//! A simulated cluster that a script directs. Time passes only while the script waits, a millisecond at a time, so a
+//! script can act between two frames on the network.
+
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use wiber_api::recording::{About, Caption, Lesson, Recorder};
+use wiber_gateway::Observer;
+use wiber_protocol::{config::Retention, status::NodeStatus, upkeep::NEWEST_LOG_FORMAT};
+use wiber_sim::{
+    clients::Wire,
+    clock::true_time_us,
+    cluster::Cluster,
+    host::{End, Host},
+    network::Noise,
+    world::World,
+};
+use wiber_state::WindowLimits;
+
+use crate::{
+    client::{Answer, Client, Harm, Request},
+    watcher::Watcher,
+};
+
+/// The time that a frame takes from one node to another.
+const DISTANCE_MS: u64 = 5;
+/// The interval of the nodes' statuses.
+const STATUS_MS: u64 = 100;
+/// A script fails if it waits longer than this for a condition.
+const MAX_WAIT_MS: u64 = 20_000;
+/// Within this time, the followers learn of a commit.
+const SETTLE_MS: u64 = 150;
+
+/// A node, by its position. It is displayed as its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Node(usize);
+
+impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "n{}", self.0 + 1)
+    }
+}
+
+pub(crate) struct Stage {
+    pub(crate) client: Client,
+    cluster: Cluster,
+    watchers: Vec<Watcher>,
+    observer: Observer,
+    /// `None` before the first step.
+    recorder: Option<Recorder>,
+    captions: Vec<Caption>,
+    elapsed_ms: u64,
+}
+
+impl Stage {
+    /// Forms a cluster. The oracle does not watch the logs, because it would end a broken run before the client sees the
+    /// harm.
+    pub(crate) async fn new(world: &World, size: u16) -> Result<Self> {
+        let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+        cluster.heal();
+        cluster.network.set_noise(Noise {
+            distance_ms: DISTANCE_MS,
+            ..Noise::default()
+        });
+        let mut watchers = Vec::new();
+        for (host, number) in cluster.hosts.iter().zip(1..) {
+            host.first_log_format.store(NEWEST_LOG_FORMAT, Relaxed);
+            watchers.push(Watcher::new(host.clone(), number * 100));
+        }
+        cluster.start_unwatched();
+        let world = world.clone();
+        let clock = Arc::new(move || true_time_us(&world) / 1_000);
+        let mut stage = Self {
+            client: Client::default(),
+            observer: Observer::new(&cluster.hosts[0].config, clock),
+            cluster,
+            watchers,
+            recorder: None,
+            captions: Vec::new(),
+            elapsed_ms: 0,
+        };
+        stage
+            .until("the cluster forms", |stage| {
+                stage.cluster.has_formed() && stage.cluster.is_synchronised()
+            })
+            .await?;
+        // The failure detectors need some heartbeats.
+        stage.wait(2_000).await?;
+        Ok(stage)
+    }
+
+    fn host(&self, node: Node) -> &Host {
+        &self.cluster.hosts[node.0]
+    }
+
+    pub(crate) fn leads(&self, node: Node) -> bool {
+        self.host(node).leads()
+    }
+
+    pub(crate) fn status(&self, node: Node) -> NodeStatus {
+        self.host(node).status().unwrap_or_default()
+    }
+
+    /// Returns `N` nodes, with the leader first.
+    pub(crate) fn roles<const N: usize>(&self) -> Result<[Node; N]> {
+        let mut nodes: Vec<_> = (0..self.watchers.len()).map(Node).collect();
+        nodes.sort_by_key(|node| !self.leads(*node));
+        ensure!(self.leads(nodes[0]), "no node leads");
+        nodes
+            .first_chunk()
+            .copied()
+            .context("the cluster has too few nodes")
+    }
+
+    /// Waits until one of the nodes leads, and returns them with the leader first.
+    pub(crate) async fn elect<const N: usize>(&mut self, mut nodes: [Node; N]) -> Result<[Node; N]> {
+        self.until("a node leads", |stage| {
+            nodes.iter().any(|node| stage.leads(*node))
+        })
+        .await?;
+        nodes.sort_by_key(|node| !self.leads(*node));
+        Ok(nodes)
+    }
+
+    /// Waits until the nodes have applied the leader's whole log.
+    pub(crate) async fn catch_up(&mut self, leader: Node, nodes: &[Node]) -> Result<()> {
+        self.until("the followers catch up", |stage| {
+            let leader = stage.status(leader);
+            let mut statuses = nodes.iter().map(|node| stage.status(*node));
+            statuses.all(|status| (status.term, status.applied_index) == (leader.term, leader.last_log_index))
+        })
+        .await?;
+        self.settle().await
+    }
+
+    pub(crate) async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<()> {
+        for _ in 0..MAX_WAIT_MS {
+            if holds(self) {
+                return Ok(());
+            }
+            self.wait(1).await?;
+        }
+        bail!("waited in vain until {what}")
+    }
+
+    pub(crate) async fn settle(&mut self) -> Result<()> {
+        self.wait(SETTLE_MS).await
+    }
+
+    pub(crate) async fn wait(&mut self, ms: u64) -> Result<()> {
+        for _ in 0..ms {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            self.elapsed_ms += 1;
+            self.client.receive().await?;
+            self.report(self.elapsed_ms.is_multiple_of(STATUS_MS))?;
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, is_due: bool) -> Result<()> {
+        for watcher in &mut self.watchers {
+            watcher.report(&self.observer, is_due)?;
+        }
+        if is_due {
+            self.observer.show_newest();
+        }
+        self.recorder
+            .as_mut()
+            .map_or(Ok(()), |recorder| self.observer.record(recorder))
+    }
+
+    /// Cuts these nodes off from the others, in both directions, and heals all other links.
+    pub(crate) fn isolate(&mut self, side: &[Node]) {
+        self.cut(|from, to| side.contains(&from) != side.contains(&to));
+    }
+
+    /// Cuts the links for which `is_cut` holds, and heals all others.
+    pub(crate) fn cut(&mut self, is_cut: impl Fn(Node, Node) -> bool) {
+        self.cluster.network.unblock_all();
+        for (from, watcher) in self.watchers.iter_mut().enumerate() {
+            watcher.cut_from.clear();
+            for to in (0..self.cluster.hosts.len()).filter(|to| *to != from && is_cut(Node(from), Node(*to)))
+            {
+                self.cluster.network.block(from, to);
+                watcher.cut_from.insert(Node(to).to_string());
+            }
+        }
+    }
+
+    /// Takes the power of these machines. They lose everything that is not flushed.
+    pub(crate) async fn power_off(&mut self, nodes: &[Node]) -> Result<()> {
+        for node in nodes {
+            self.watchers[node.0].read_log(&self.client)?;
+            let host = self.host(*node);
+            host.disk().doom_unsynced();
+            host.held_down.store(true, Relaxed);
+            host.order(End::PowerLoss);
+        }
+        self.settle().await
+    }
+
+    pub(crate) async fn power_on(&mut self, nodes: &[Node]) -> Result<()> {
+        for node in nodes {
+            self.host(*node).release();
+        }
+        self.until("the nodes start", |stage| {
+            nodes.iter().all(|node| stage.status(*node).term > 0)
+        })
+        .await
+    }
+
+    /// Sends a request without waiting for its answer.
+    pub(crate) fn send(&mut self, node: Node, request: Request) -> Result<()> {
+        let wire = Wire::connect(&self.cluster, node.0).with_context(|| format!("{node} is down"))?;
+        self.client.send(wire, request);
+        Ok(())
+    }
+
+    pub(crate) async fn ask(&mut self, node: Node, request: Request) -> Result<Answer> {
+        self.send(node, request)?;
+        self.until("the node answers", |stage| stage.client.last_answer().is_some())
+            .await?;
+        self.client
+            .last_answer()
+            .cloned()
+            .context("the answer is missing")
+    }
+
+    /// Publishes a message, which must be acknowledged.
+    pub(crate) async fn store(&mut self, node: Node, message: &'static str) -> Result<()> {
+        let answer = self.ask(node, Request::Publish(message)).await?;
+        ensure!(
+            matches!(answer, Answer::Stored(_)),
+            "{node} answered {message} with {answer:?}"
+        );
+        self.settle().await
+    }
+
+    /// Adds a step that shows this moment.
+    pub(crate) fn say(&mut self, sentence: impl Into<String>) -> Result<()> {
+        self.caption(sentence.into(), None)
+    }
+
+    /// Reads from a node, and adds the last step. Fails unless the client's answers show exactly the `expected` harm.
+    pub(crate) async fn end(
+        &mut self,
+        node: Node,
+        expected: Option<Harm>,
+        sentence: impl Into<String>,
+    ) -> Result<()> {
+        self.ask(node, Request::Read).await?;
+        self.settle().await?;
+        let harm = self.client.harm()?;
+        ensure!(harm == expected, "the harm is {harm:?} instead of {expected:?}");
+        self.caption(sentence.into(), harm)
+    }
+
+    fn caption(&mut self, sentence: String, harm: Option<Harm>) -> Result<()> {
+        wiber_sim::say!(self.cluster.world, "STEP", "{sentence}");
+        self.recorder.get_or_insert_with(|| self.observer.recorder());
+        self.report(true)?;
+        let logs = self
+            .watchers
+            .iter_mut()
+            .map(|watcher| watcher.read_log(&self.client));
+        self.captions.push(Caption {
+            frame: self.recorder.as_ref().map_or(0, Recorder::last_frame),
+            sentence,
+            told: self.client.told(harm),
+            harm: harm.is_some(),
+            logs: logs.collect::<Result<_>>()?,
+        });
+        Ok(())
+    }
+
+    /// Returns the file.
+    pub(crate) fn save(self, title: &str, rule: &str, broken: Option<&str>) -> Result<Vec<u8>> {
+        let about = About {
+            title: title.to_owned(),
+            elections: self.observer.elections(),
+            lesson: Some(Lesson {
+                rule: rule.to_owned(),
+                broken: broken.map(str::to_owned),
+                captions: self.captions,
+            }),
+        };
+        let saved = self
+            .recorder
+            .and_then(|recorder| recorder.save(i64::MIN..=i64::MAX, about));
+        Ok(saved.context("the script has no step")?.into_bytes())
+    }
+}

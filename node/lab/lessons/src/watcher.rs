@@ -1,0 +1,103 @@
+//! Passes the reports of the simulated nodes to the gateway's own code, as their admin ports would.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use anyhow::Result;
+use wiber_api::recording::{HeldMessage, NodeMessages};
+use wiber_gateway::Observer;
+use wiber_protocol::status::{Fault, FaultKind, FaultStatus, Role};
+use wiber_sim::host::Host;
+
+use crate::client::{Client, TOPIC};
+
+/// Watches one machine.
+pub(crate) struct Watcher {
+    pub(crate) host: Arc<Host>,
+    /// The names of the nodes that this one cannot reach.
+    pub(crate) cut_from: BTreeSet<String>,
+    /// Counts the node's starts. All simulated nodes have the same real process id, so this number replaces it.
+    pid: u32,
+    /// The role and the term in the last status. `None` while the node is down.
+    reported: Option<(Role, u64)>,
+    messages: Vec<HeldMessage>,
+}
+
+impl Watcher {
+    pub(crate) fn new(host: Arc<Host>, first_pid: u32) -> Self {
+        Self {
+            host,
+            cut_from: BTreeSet::new(),
+            pid: first_pid,
+            reported: None,
+            messages: Vec::new(),
+        }
+    }
+
+    /// Reports a start, an end, a new role or a new term. If `is_due`, reports the status in any case.
+    pub(crate) fn report(&mut self, observer: &Observer, is_due: bool) -> Result<()> {
+        let node = self.host.index;
+        let Some(session) = self.host.replica().and(self.host.session()) else {
+            if self.reported.take().is_some() {
+                observer.ended(node, "power failure");
+            }
+            return Ok(());
+        };
+        let report = session.report()?;
+        let before = self.reported.replace(report.role_and_term());
+        if before.is_none() {
+            self.pid += 1;
+            observer.started(node, self.pid);
+            let (observer, (_, mut trace)) = (observer.clone(), report.trace());
+            tokio::spawn(async move {
+                loop {
+                    observer.trace(node, trace.next_batch().await);
+                }
+            });
+        }
+        if is_due || before != self.reported {
+            let mut status = report.status();
+            // The simulated network cuts the links, so the node does not know of these faults.
+            let cut = |to: &String| Fault::new(FaultKind::Cut, &self.host.name, Some(to), 1);
+            status.faults = Some(FaultStatus {
+                injected: self.cut_from.iter().map(cut).collect(),
+                heartbeat_ms: self.host.timings.heartbeat.as_millis().try_into()?,
+            });
+            status.pid = self.pid;
+            observer.status(node, status);
+        }
+        Ok(())
+    }
+
+    /// Finds the client's messages in the node's log. A stopped node keeps those that were on its disk at the last call.
+    pub(crate) fn read_log(&mut self, client: &Client) -> Result<NodeMessages> {
+        if let Some(replica) = self.host.replica() {
+            self.messages.clear();
+            let end = replica.log().last().map_or(0, |(_, index)| index + 1);
+            let topics = self.host.status().map(|status| status.topics).unwrap_or_default();
+            let stored = topics
+                .iter()
+                .find(|topic| topic.name == TOPIC)
+                .map_or(0, |topic| topic.high_watermark);
+            for entry in replica.log().read(0, end, usize::MAX)? {
+                let text = String::from_utf8_lossy(&entry.bytes);
+                if let Some(label) = client.published().find(|label| text.contains(label)) {
+                    let is_repeat = self.messages.iter().any(|earlier| earlier.label == label);
+                    let has_offset = stored > self.messages.len() as u64;
+                    self.messages.push(HeldMessage {
+                        label: label.to_owned(),
+                        index: entry.index,
+                        on_disk: self.host.disk().has_synced(&entry.bytes),
+                        skipped: is_repeat && entry.index <= replica.applied_index() && !has_offset,
+                    });
+                }
+            }
+        } else {
+            self.messages.retain(|message| message.on_disk);
+        }
+        Ok(NodeMessages {
+            node: self.host.name.clone(),
+            cut_from: self.cut_from.iter().cloned().collect(),
+            messages: self.messages.clone(),
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! Lets `node/lab/lessons` record simulated nodes with the gateway's own view, checks and stories of elections.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::broadcast::{Receiver, error::TryRecvError};
+use wiber_api::{
+    election::ElectionStory,
+    recording::Recorder,
+    view::{LiveFrame, ProcessState},
+};
+use wiber_protocol::{config::ClusterConfig, event::TraceBatch, status::NodeStatus};
+
+use super::{Cluster, GatewayAction, view_builder::ViewBuilder};
+
+/// A gateway without ports and processes. It knows a node by its position in the configuration. Clones share it.
+#[derive(Clone)]
+pub struct Observer {
+    cluster: Cluster,
+    changes: Arc<Mutex<Receiver<Arc<LiveFrame>>>>,
+}
+
+impl Observer {
+    /// Starts observing, inside a Tokio runtime. `clock_ms` returns the milliseconds since the Unix epoch.
+    pub fn new(config: &ClusterConfig, clock_ms: Arc<dyn Fn() -> i64 + Send + Sync>) -> Self {
+        let cluster = Cluster::with_clock(config, clock_ms);
+        let changes = Arc::new(Mutex::new(cluster.subscribe().1));
+        Self { cluster, changes }
+    }
+
+    pub fn started(&self, node: usize, pid: u32) {
+        let by_gateway = true;
+        self.cluster
+            .process(node, ProcessState::Running { pid, by_gateway });
+        self.cluster.record_action(node, &GatewayAction::Started { pid });
+    }
+
+    /// Notes that a node's process has ended unexpectedly.
+    pub fn ended(&self, node: usize, how: &str) {
+        let (how, at_ms, expected) = (how.to_owned(), self.cluster.now_ms(), false);
+        let action = GatewayAction::Ended {
+            how: how.clone(),
+            expected,
+        };
+        self.cluster.record_action(node, &action);
+        self.cluster
+            .process(node, ProcessState::Exited { how, at_ms, expected });
+        self.cluster.disconnected(node);
+    }
+
+    pub fn status(&self, node: usize, status: NodeStatus) {
+        self.cluster.status(node, status);
+    }
+
+    pub fn trace(&self, node: usize, batch: TraceBatch) {
+        self.cluster.trace(node, batch);
+    }
+
+    /// Makes a frame of the newest statuses, which must all be of the same instant.
+    pub fn show_newest(&self) {
+        self.cluster.update(ViewBuilder::show_newest);
+    }
+
+    /// Begins a recording with the current view.
+    pub fn recorder(&self) -> Recorder {
+        let (view, changes) = self.cluster.subscribe();
+        *self.changes.lock() = changes;
+        Recorder::new(view)
+    }
+
+    /// Adds the frames since the last call. Fails if there were too many to keep.
+    pub fn record(&self, recorder: &mut Recorder) -> anyhow::Result<()> {
+        loop {
+            let frame = match self.changes.lock().try_recv() {
+                Err(TryRecvError::Empty) => return Ok(()),
+                frame => frame?,
+            };
+            if let LiveFrame::Change { seq, at_ms, change } = &*frame {
+                recorder.set_checks(self.cluster.invariants());
+                let added = recorder.change(*seq, *at_ms, change.clone());
+                anyhow::ensure!(added.is_ok(), "a frame before {seq} is missing");
+            }
+        }
+    }
+
+    pub fn elections(&self) -> Vec<ElectionStory> {
+        let excerpt = self.cluster.archive(|archive, _| archive.for_elections());
+        excerpt.stories(&(i64::MIN..=i64::MAX))
+    }
+}
