@@ -5,7 +5,6 @@
 
 mod check;
 mod form;
-mod letters;
 mod life;
 
 use std::sync::{Arc, LazyLock};

@@ -6,6 +6,7 @@ pub(super) mod counts;
 mod dispatch;
 pub(super) mod letters;
 pub(super) mod nats;
+mod open_letters;
 pub(super) mod setup;
 mod steering;
 mod steps;

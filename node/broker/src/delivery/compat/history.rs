@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use wiber_protocol::{group_events::Events, group_report::GroupEventKind as Kind};
-use wiber_state::GROUP_WINDOW;
+use wiber_state::{Failure as DeliveryFailure, GROUP_WINDOW};
 
-use super::{coordinator::DeliveryFailure, ids::MemberId, unsent::Unsent};
+use super::{ids::MemberId, unsent::Unsent};
 
 /// The member that held a record last, and why that delivery failed.
 type Failure = (MemberId, DeliveryFailure);

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use wiber_protocol::work_op::Letter;
 
-use super::Consumer;
-use crate::{Topic, Topics, consumers::key::Key};
+use crate::{
+    Topic, Topics,
+    consumers::{consumer::Consumer, key::Key},
+};
 
 impl Consumer {
     /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.
