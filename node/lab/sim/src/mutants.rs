@@ -108,7 +108,7 @@ fn faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
         | Mutant::ForgottenNotInCheckpoint
         | Mutant::KeyNotLocked
         | Mutant::KeyOvertaken
-        | Mutant::Breaks(Invariant::Locks)
+        | Mutant::Breaks(Invariant::Locks | Invariant::Schedules)
         | Mutant::DoneIgnoresOtherGroups
         | Mutant::SkippedCountsAsDone
         | Mutant::LossNotCounted
@@ -129,7 +129,6 @@ fn faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
         | Mutant::NewLanesRepeatJobs
         | Mutant::PriorityIgnored
         | Mutant::CancelledJobDelivered
-        | Mutant::Breaks(Invariant::Schedules)
         | Mutant::LocksNotInCheckpoint
         | Mutant::FinishNotFenced
         | Mutant::HistoryNotInCheckpoint
@@ -296,8 +295,7 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         Mutant::ForgottenNotInCheckpoint => settings.window.ids = 20,
         Mutant::KeyNotLocked
         | Mutant::KeyOvertaken
-        | Mutant::Breaks(Invariant::Locks)
-        | Mutant::Breaks(Invariant::Schedules)
+        | Mutant::Breaks(Invariant::Locks | Invariant::Schedules)
         | Mutant::LocksNotInCheckpoint
         | Mutant::FinishNotFenced
         | Mutant::ExpiryTakenForAnswer
