@@ -64,7 +64,12 @@ for (const format of ["esm", "cjs"] as const) {
     const outfile = `${folder}/bundle.${format === "esm" ? "mjs" : "cjs"}`;
     buildSync({ entryPoints: [WORKER], bundle: true, minify: true, platform: "node", format, outfile });
     const program = new Program(t, ["node", outfile], { cwd: folder });
-    await assert.rejects((await program.queue.enqueue(1, { maxDeliveries: 1 })).result(), { kind: "UnknownTask" });
+    const job = await program.queue.enqueue(1, { maxDeliveries: 1 });
+    await until(
+      async () => (await job.state()) === "dead",
+      () => program.output,
+    );
+    await assert.rejects(job.result(), { kind: "UnknownTask" });
     assert.equal(await stopInJob(program), 0);
   });
 }

@@ -91,3 +91,13 @@ describe("a worker's process", { skip: isOlder }, () => {
     assert.match(lines.join("\n"), /^warn two workers of copies/m);
   });
 });
+
+test("the library requires no module of Node, which an ESM bundle could not load", async (t) => {
+  const program = script(
+    t,
+    `const { prototype } = require("node:module"), load = prototype.require;
+    prototype.require = function (name) { if (name.startsWith("node:")) throw Error(name); return load.call(this, name); };
+    require("wiber"); require("wiber/outbox");`,
+  );
+  assert.equal(await program.ended(), 0, program.output);
+});

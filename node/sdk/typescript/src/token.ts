@@ -1,6 +1,6 @@
 /** Signs the tokens of an application's users. */
 
-import { createHmac } from "node:crypto";
+import { crypto } from "./builtins.js";
 import { checkPerson } from "./conversation.js";
 
 const MIN_SECRET_BYTES = 32;
@@ -28,5 +28,5 @@ export function userToken(user: string, secret: string | Uint8Array, options: Us
     { iat, exp: iat + Math.ceil(ttlMs / 1_000), ...claims, sub: user },
   ];
   const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
-  return `${signed}.${createHmac("sha256", key).update(signed).digest("base64url")}`;
+  return `${signed}.${crypto.createHmac("sha256", key).update(signed).digest("base64url")}`;
 }
