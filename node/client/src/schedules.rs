@@ -30,13 +30,13 @@ use crate::{
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Schedules {
+pub struct QueueSchedules {
     client: Client,
     queue: Option<String>,
 }
 
-/// The schedules of one queue.
-pub type QueueSchedules = Schedules;
+/// The name for a handle that may cover the whole cluster.
+pub type Schedules = QueueSchedules;
 
 impl Client {
     /// Returns a handle for the schedules of a queue, or with `None` for all schedules. This sends nothing.
@@ -97,7 +97,7 @@ impl Client {
     }
 }
 
-impl Schedules {
+impl QueueSchedules {
     /// Creates or replaces a schedule. For a queue's handle, its topic must be that queue. The next run moves only if the
     /// times change, and a pause goes on.
     pub async fn set(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
