@@ -53,7 +53,8 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
                 operation["tags"][0].as_str(),
                 Some("Messages" | "Topics" | "Consumer groups" | "Cluster")
             );
-            let is_download = path.ends_with("/file") || path.ends_with("/export");
+            let is_download =
+                path.ends_with("/file") || path.ends_with("/export") || path == "/api/recording";
             if !is_wanted
                 || is_download
                 || operation["operationId"]
