@@ -225,7 +225,7 @@ async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, 
             }
             Detailed::Other(SubscriptionEvent::Disconnected { reason }) => feed.disconnect(reason.into()),
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
-                feed.note_deletion()
+                feed.note_deletion();
             }
             // What was deleted depends on a reader's position, so each one asks for itself.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {

@@ -172,8 +172,7 @@ fn moving_a_queue_warns_of_unique_names() {
     let home = crate::home::real_node("");
     crate::socket::Socket::open(home.port, "/live/records/q?group=workers")
         .json_where(|frame| frame["event"] == "connected");
-    let moved = home
-        .post("/api/groups/q/workers/seek", r#"{"next_offset":1}"#)
-        .text();
+    let moved = home.post("/api/groups/q/workers/seek", r#"{"next_offset":1}"#);
+    let moved = moved.text();
     assert!(moved.contains("no unique names"), "{moved}");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wiber_protocol::line::RecordDetails;
+use wiber_protocol::{line::RecordDetails, upkeep::NEWEST_LOG_FORMAT};
 use wiber_sim::{clients::Wire, cluster::Cluster, host::End, run::healthy};
 
 /// Sends a command to the first node, and returns all lines up to a pause.
@@ -51,6 +51,18 @@ async fn check(cluster: &Cluster, times: &[u64]) {
 #[test]
 fn a_loss_is_reported_after_a_restart_after_cleaning_and_after_a_snapshot() {
     let outcome = healthy(0, 3, async |cluster| {
+        let leader = || {
+            cluster
+                .hosts
+                .iter()
+                .find(|host| host.leads())
+                .and_then(|host| host.replica())
+                .expect("a leader")
+        };
+        leader()
+            .switch_format(NEWEST_LOG_FORMAT, "switch-format")
+            .await
+            .expect("all nodes know the format");
         let publish = async |topic| {
             for _ in 0..10 {
                 ask(cluster, &format!("PUBLISH {topic} 3000\n{:-<3000}", "")).await;
@@ -68,16 +80,7 @@ fn a_loss_is_reported_after_a_restart_after_cleaning_and_after_a_snapshot() {
             if let Some(end) = end {
                 cluster.hosts[0].order(end);
             } else {
-                let leader = cluster
-                    .hosts
-                    .iter()
-                    .find(|host| host.leads())
-                    .and_then(|host| host.replica());
-                leader
-                    .expect("a leader")
-                    .erase()
-                    .await
-                    .expect("the erasure begins");
+                leader().erase().await.expect("the erasure begins");
             }
             sleep(Duration::from_secs(15)).await;
             check(cluster, &times).await;
