@@ -228,6 +228,11 @@ def test_after_the_grace_time_jobs_go_back_with_their_attempt(places: str, queue
         assert [job.result(PATIENCE) for job in jobs] == [1, 1]
 
 
+def test_a_signal_that_another_thread_gets_stops_the_worker(queue: wiber.Queue, work: Work) -> None:
+    run(queue, "signal.raise_signal(signal.SIGTERM)")
+    assert work().await_end() == 0
+
+
 def test_pools_of_stopped_handlers_do_not_keep_a_program(queue: wiber.Queue, start: Start) -> None:
     program = start(sys.executable, "-c", APP + OWN_PROGRAM)
     queue.enqueue(name="linger")

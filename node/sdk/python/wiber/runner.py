@@ -6,7 +6,7 @@ import os
 import queue
 import signal
 from collections.abc import Collection, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any
 
 from . import probes, threads
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from .processes import Pool
 
 NO_WORKER = "there is no worker; decorate a function with @queue.task or @queue.worker"
+_SIGNAL_SECONDS = 0.5
 _signal_handlers: dict[signal.Signals, Any] = {}
 
 
@@ -64,6 +65,13 @@ def run(*workers: Worker, grace: Seconds | None = None, probe: int | str | None 
     serve(workers or declared_workers(), None if grace is None else seconds(grace), probe, None)
 
 
+def _next_of(news: queue.SimpleQueue[object]) -> object:
+    """A signal does not end the wait if another thread gets it, or if it comes just before. Its handler runs at the timeout."""
+    while True:
+        with suppress(queue.Empty):
+            return news.get(timeout=_SIGNAL_SECONDS)
+
+
 def serve(workers: Sequence[Worker], grace: float | None, probe: int | str | None, pool: Pool | None) -> None:
     if not workers:
         raise ValueError(NO_WORKER)
@@ -91,7 +99,7 @@ def serve(workers: Sequence[Worker], grace: float | None, probe: int | str | Non
             worker._start_pool = pool
             worker.start()
             (worker._shift or worker._start(pool)).ended.add_done_callback(news.put)
-        cause = news.get()
+        cause = _next_of(news)
         for number in _signal_handlers:
             signal.signal(number, signal.SIG_DFL)
         log.info("stopping when the running jobs have ended")
