@@ -1,8 +1,12 @@
 //! A block: a snapshot and the changes after it. Its size bounds the work of a jump.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
-use serde::{Deserialize, Serialize, Serializer, ser::SerializeSeq as _};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{IgnoredAny, SeqAccess, Visitor, value::SeqAccessDeserializer},
+    ser::SerializeSeq as _,
+};
 use wiber_protocol::event::{RpcMessage, TraceEvent};
 
 use super::{
@@ -20,7 +24,7 @@ const FULL_BYTES: usize = 400_000;
 pub(super) struct Line {
     /// The snapshot or the change, without its trace events.
     pub feed: PageFrame,
-    #[serde(serialize_with = "as_rows")]
+    #[serde(serialize_with = "as_rows", deserialize_with = "from_rows")]
     pub trace: Vec<TraceEvent>,
     /// The checks, with a snapshot or if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,6 +69,36 @@ impl Serialize for Row<'_> {
         put!(node seq epoch lamport ts_us corrected_us kind peer rpc term);
         put!(log_index records detail topic offset first_index record_lamports ballot);
         row.end()
+    }
+}
+
+fn from_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TraceEvent>, D::Error> {
+    let rows = Vec::<ReadRow>::deserialize(deserializer)?;
+    Ok(rows.into_iter().map(|row| row.0).collect())
+}
+
+/// Reads a [`Row`], and ignores further fields at its end: those of a newer gateway, and in wasm the ballot.
+struct ReadRow(TraceEvent);
+
+impl<'de> Deserialize<'de> for ReadRow {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(RowVisitor)
+    }
+}
+
+struct RowVisitor;
+
+impl<'de> Visitor<'de> for RowVisitor {
+    type Value = ReadRow;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the fields of a trace event")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<ReadRow, A::Error> {
+        let event = TraceEvent::deserialize(SeqAccessDeserializer::new(&mut fields))?;
+        while fields.next_element::<IgnoredAny>()?.is_some() {}
+        Ok(ReadRow(event))
     }
 }
 
