@@ -54,6 +54,7 @@ export default defineConfig({
     { name: 'live-trials', ...live, testMatch: ['*.spec.ts', '*.trial.ts'] },
     { name: 'live-bench', ...live, testMatch: '*.bench.ts' },
     { name: 'installed', testDir: 'installed' },
+    { name: 'site', testDir: 'site' },
     { name: 'pictures', testDir: 'pictures' },
   ],
 });

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import links
 import pages
+import player
 import references
 
 HERE = Path(__file__).resolve().parent
@@ -21,7 +22,7 @@ ROOT = HERE.parents[1]
 
 
 def copy_assets(folder: Path) -> None:
-    shutil.copytree(ROOT / "style/public", folder)
+    shutil.copytree(ROOT / "style/public", folder, ignore=shutil.ignore_patterns("recordings"))
     shutil.copy(HERE / "node_modules/iframe-worker/shim/index.js", folder / "iframe-worker.js")
     (folder / "style").mkdir()
     for sheet in ROOT / "style/tokens.css", ROOT / "style/fonts.css", HERE / "manual.css":
@@ -38,7 +39,9 @@ def with_unlisted(settings: str, names: list[str]) -> str:
 
 def build(programs: Path, out: Path, work: Path) -> None:
     pages.prepare(ROOT, work / "pages")
-    references.write(programs, work / "pages/reference", work)
+    with references.absent_node() as port, references.private_gateway(programs, work, port) as get:
+        references.write(programs, get, work / "pages/reference")
+        player.write(get, ROOT / "style/public", work / "player")
     copy_assets(work / "pages/assets")
     names = [str(page.relative_to(work / "pages")) for page in work.glob("pages/**/*.md")]
     (work / "site.yml").write_text(with_unlisted((HERE / "site.yml").read_text(), names))
@@ -49,6 +52,7 @@ def build(programs: Path, out: Path, work: Path) -> None:
     if out.exists():
         shutil.rmtree(out)
     shutil.copytree(work / "site", out)
+    shutil.copytree(work / "player", out / "player")
     if problems := links.check(out):
         sys.exit("\n".join(["The manual has broken links:", *problems]))
     print(f"The manual: {(out / 'index.html').as_uri()}")

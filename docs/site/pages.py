@@ -8,6 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import player
+
 #: The pages from outside docs/, with their names in the site.
 TOP_PAGES = {"README.md": "index.md", "ARCHITECTURE.md": "architecture.md"}
 CODE_BLOCK = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
@@ -56,12 +58,14 @@ def place(root: Path, file: Path) -> str:
 
 
 def prepare(root: Path, out: Path) -> None:
-    """Writes all pages, and the files that they link to."""
+    """Writes all pages, and the files that they link to. A link to a recording opens the player."""
 
     def relink(source: Path, link: re.Match[str]) -> str:
         target = source.parent / link[2]
         copy = out / place(root, target)
-        if target.is_file() and copy.suffix != ".md":
+        if target.is_file() and target.suffix == ".wiber":
+            copy = out / player.address(target)
+        elif target.is_file() and copy.suffix != ".md":
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(target, copy)
         return link[1] + os.path.relpath(copy, (out / place(root, source)).parent)

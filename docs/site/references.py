@@ -9,7 +9,7 @@ import sys
 import textwrap
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -90,8 +90,10 @@ def absent_node() -> Iterator[int]:
     sys.exit("The site needs two free ports between 40000 and 41100.")
 
 
-def ask_gateway(programs: Path, work: Path, paths: list[str]) -> list[str]:
-    """Starts a private gateway without nodes on a free port, and returns its answers."""
+@contextmanager
+def private_gateway(programs: Path, work: Path, node_port: int) -> Iterator[Callable[[str], bytes]]:
+    """Runs a gateway without nodes on a free port. Yields a function that returns its answer for a path."""
+    (work / "cluster.yaml").write_text(f"nodes: [{{ id: n1, host: 127.0.0.1, port: {node_port} }}]")
     log = work / "gateway.log"
     command = [str(programs / "wiber-gateway"), "--bind", "127.0.0.1:0", "--config", "cluster.yaml"]
     deadline = time.monotonic() + GATEWAY_TIMEOUT_S
@@ -102,7 +104,7 @@ def ask_gateway(programs: Path, work: Path, paths: list[str]) -> list[str]:
                     sys.exit(f"The gateway did not start:\n{log.read_text()}")
                 time.sleep(0.05)
             direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            return [direct.open(url[0] + path, timeout=GATEWAY_TIMEOUT_S).read().decode() for path in paths]
+            yield lambda path: direct.open(url[0] + path, timeout=GATEWAY_TIMEOUT_S).read()
         finally:
             gateway.kill()
 
@@ -118,13 +120,10 @@ def http(html: str) -> str:
     return f"{head}\n\n{text}\n"
 
 
-def write(programs: Path, out: Path, work: Path) -> None:
+def write(programs: Path, get: Callable[[str], bytes], out: Path) -> None:
     out.mkdir()
-    with absent_node() as port:
-        (work / "cluster.yaml").write_text(f"nodes: [{{ id: n1, host: 127.0.0.1, port: {port} }}]")
-        html, document = ask_gateway(programs, work, ["api/docs", "api/openapi.json"])
-    (out / "openapi.json").write_text(document)
-    (out / "http.md").write_text(http(html))
+    (out / "openapi.json").write_bytes(get("api/openapi.json"))
+    (out / "http.md").write_text(http(get("api/docs").decode()))
     (out / "commands.md").write_text(commands(programs))
     write_python(out / "python")
     write_typescript(out / "typescript")

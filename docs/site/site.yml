@@ -68,6 +68,8 @@ nav:
       - guarantees.md
       - Install: install.md
       - dashboard.md
+      - recordings.md
+      - lessons.md
   - Messages:
       - topics.md
       - conversations.md

@@ -1,0 +1,34 @@
+"""Copies the player of recordings from a gateway, so that the site plays them with the dashboard's own code."""
+
+import posixpath
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+DOCUMENT = "player.html"
+#: A quoted relative address of a script, a style sheet or a wasm module. Before a colon, it only names an import.
+CODE = re.compile(r"""["']((?:\./|pkg/)[\w./-]+\.(?:js|css|wasm))["'](?!:)""")
+
+
+def write(get: Callable[[str], bytes], public: Path, out: Path) -> None:
+    """Writes the fonts and recordings of `public`, the document as index.html, and all code that it loads."""
+    shutil.copytree(public, out)
+    wanted = [DOCUMENT]
+    while wanted:
+        name = wanted.pop()
+        file = out / name
+        if file.exists():
+            continue
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(get(name))
+        if file.suffix in (".html", ".js"):
+            folder = posixpath.dirname(name)
+            wanted += [posixpath.normpath(posixpath.join(folder, found)) for found in CODE.findall(file.read_text())]
+    (out / DOCUMENT).rename(out / "index.html")
+
+
+def address(recording: Path) -> str:
+    """Returns the address in the site that plays a file such as flush-broken.wiber."""
+    lesson, _, run = recording.stem.partition("-")
+    return f"player/index.html?lesson={lesson}" + ("&run=broken" if run == "broken" else "")
