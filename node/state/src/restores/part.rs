@@ -79,7 +79,7 @@ pub(crate) enum Part {
     /// A piece of the encoded [`FinalPart`], which can be larger than an entry.
     Stage(Bytes),
     Open,
-    /// Resumes the remaining work (the `Chore`) of the join with this id. That work is paused until the groups are
+    /// Resumes the remaining work (the `JoinTask`) of the join with this id. That work is paused until the groups are
     /// restored.
     Chore(u64),
     /// Restores one delayed message. These parts are sent after `Open`, because the message may be due at once.

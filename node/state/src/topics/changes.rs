@@ -158,7 +158,7 @@ impl Topics {
     /// Runs `change` on the topics from the name `first` on. Stops when `change` returns false, and returns that
     /// topic's name.
     ///
-    /// The topics are not marked for saving. So use this only for a change that is made again when a [`super::Delta`]
+    /// The topics are not marked for saving. So use this only for a change that is made again when a [`crate::Delta`]
     /// is loaded.
     pub(crate) fn edit_from(
         &mut self,

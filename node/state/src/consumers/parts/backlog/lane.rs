@@ -35,7 +35,7 @@ pub(super) struct Lane {
     pub is_above_share: bool,
     /// When the lane began to wait without a running job. `last_turn` is when the lane last had a turn, and
     /// `earlier_turns` lists up to `weight - 1` turns before that. All three fields hold values of the counter
-    /// `Turns::count`.
+    /// `LaneRotation::count`.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -117,7 +117,7 @@ impl Lane {
     }
 }
 
-/// The values under which `Turns` currently indexes a lane.
+/// The values under which `LaneRotation` currently indexes a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RotationKeys {
     /// The lane's next turn. This field and the next five are set only while the lane may start a job.
