@@ -54,7 +54,7 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
                 </span>
             </div>
             <div class="window">
-                <span class="axis-name">{format!("the last {} entries", axis::WINDOW)}</span>
+                <span class="axis-name">{memo(move || format!("the last {} entries", axis.read().as_ref().map_or(axis::WINDOW, |axis| axis.window)))}</span>
                 <span
                     class="axis-commit"
                     class:absent=move || commit_x.get().is_none()
@@ -212,7 +212,13 @@ fn Bars(drawn: Drawn) -> impl IntoView {
     // change.
     let origin = memo(move || drawn.read().as_ref().map(|(axis, _)| bars::origin(axis)));
     let shift = memo(move || drawn.read().as_ref().map_or(0, |(axis, _)| bars::shift(axis)));
-    let view_box = format!("0 0 {} {BAR_HEIGHT}", axis::WINDOW);
+    let view_box = memo(move || {
+        let window = drawn
+            .read()
+            .as_ref()
+            .map_or(axis::WINDOW, |(axis, _)| axis.window);
+        format!("0 0 {window} {BAR_HEIGHT}")
+    });
     view! {
         <svg class="bars" viewBox=view_box preserveAspectRatio="none" focusable="false">
             {move || {
@@ -344,7 +350,7 @@ fn description(node: &NodeView, axis: Option<&Axis>) -> String {
 /// The text beside the figure's title that explains how to read the figure.
 pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
     let how = if use_past().is_some_and(|past| !past.is_intact) {
-        "Each bar is an entry, above its term. It is green if its node takes it for committed.".into_any()
+        "Each bar is an entry, above its term. The labels are what each node believes, which may be false here.".into_any()
     } else {
         explained_text(
             "Each bar is an [entry], above its term. It is [flushed] to disk, [committed] once a [majority] has it, then \

@@ -42,8 +42,7 @@ pub(super) fn catalog(open: AnyView) -> AnyView {
             <h1>"See why each rule is there"</h1>
             <div class="actions">{open}</div>
             <p class="gloss">
-                "A lesson is a short run of Wiber’s own nodes in its simulator. Watch it with every rule kept. \
-                 Then watch it with one rule broken, and see which message is harmed."
+                "A lesson is a short run of Wiber’s own nodes in its simulator. Watch it with the rule kept, then broken, and see which message is harmed."
             </p>
         </div>
         <ol class="set lesson-list" inner_html=shown(rows)></ol>

@@ -11,6 +11,8 @@ use wiber_protocol::status::{Formation, NodeStatus, Role};
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
 /// a node reports.
 pub const WINDOW: i64 = 60;
+/// The number of entries in a [zoomed](Axis::zoomed) window.
+const ZOOMED_WINDOW: i64 = 12;
 /// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
 pub const STEP: i64 = 10;
 /// The scale ignores a log that ends more than this many entries after the leader's, or else after all live logs.
@@ -51,6 +53,8 @@ impl CommitLine {
 pub struct Axis {
     /// The log index just before the first entry in the window.
     pub lo: i64,
+    /// The number of entries that the window has room for.
+    pub window: i64,
     /// The index of the oldest entry that at least one node still has.
     pub start: u64,
     /// The log index of the last entry in the longest log, which is usually the leader's log.
@@ -85,6 +89,7 @@ impl Axis {
             .unwrap_or(0);
         Some(Self {
             lo,
+            window: WINDOW,
             start: logs()
                 .map(|(_, status)| status.first_log_index)
                 .min()
@@ -96,16 +101,25 @@ impl Axis {
         })
     }
 
+    /// Widens the bars if all logs are as short as in a lesson.
+    #[must_use]
+    pub fn zoomed(mut self) -> Self {
+        if signed(self.last) < ZOOMED_WINDOW {
+            self.window = ZOOMED_WINDOW;
+        }
+        self
+    }
+
     /// Returns the last log index that the window can show. The log may end before it.
     pub fn hi(&self) -> i64 {
-        self.lo + WINDOW
+        self.lo + self.window
     }
 
     /// Returns the right edge of the bar for the entry `index`, in percent of the window's width. Returns `None` for an
     /// entry before the window.
     pub fn x(&self, index: u64) -> Option<f64> {
         let place = signed(index) - self.lo;
-        (place > 0).then(|| percent(place, WINDOW).min(100.0))
+        (place > 0).then(|| percent(place, self.window).min(100.0))
     }
 
     /// Returns the position of the entry `index` in the strip for the whole log, in percent.
@@ -116,8 +130,8 @@ impl Axis {
 
     /// Returns the log indexes that have a tick on the window's scale.
     pub fn ticks(&self) -> impl Iterator<Item = u64> {
-        let first = self.lo + 1;
-        (0..WINDOW / STEP).map(move |step| u64::try_from(first + step * STEP).unwrap_or(0))
+        let (first, apart) = (self.lo + 1, self.window * STEP / WINDOW);
+        (0..WINDOW / STEP).map(move |step| u64::try_from(first + step * apart).unwrap_or(0))
     }
 }
 

@@ -17,7 +17,7 @@ use super::{
     tape::Tape,
 };
 use crate::{
-    cluster::{facts::ClusterSignals, overview::TheLog},
+    cluster::{facts::ClusterSignals, figure::axis::Axis, overview::TheLog},
     markup::{Markup, markup},
     reactive::{derived, memo},
     timeline,
@@ -74,7 +74,9 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
             memo(move || next(tape.source.next().filter(|_| step.get() == count))),
         ),
     ];
-    let facts = ClusterSignals::of(tape.live);
+    let mut facts = ClusterSignals::of(tape.live);
+    let axis = facts.axis;
+    facts.axis = memo(move || axis.get().map(Axis::zoomed));
     let page = view! {
         <Title text=format!("Lesson: {title} · Wiber") />
         {block("lesson-lede", memo(move || lede.clone()))}
@@ -232,7 +234,7 @@ fn told(caption: &Caption) -> Markup {
             None => markup!("<i>no answer yet</i>"),
         };
         if told.harmed {
-            markup!("<li class=harmed><span>{}</span> {answer} <b class=broken>harmed</b></li>", told.request; answer)
+            markup!("<li class=harmed><span>{}</span> {answer} <i class=broken>contradicts another answer</i></li>", told.request; answer)
         } else {
             markup!("<li><span>{}</span> {answer}</li>", told.request; answer)
         }

@@ -173,7 +173,8 @@ fn frame(tape: Tape, is_timeline: bool) -> AnyView {
             {figure}
             <div class="two">
                 <EventList />
-                <Invariants report=Loaded::given(tape.checks) />
+                // The checks trust the nodes' reports, and a broken node reports flushes and copies that it lacks.
+                {tape.is_intact().then(|| view! { <Invariants report=Loaded::given(tape.checks) /> })}
             </div>
         </div>
     }
