@@ -293,10 +293,8 @@ impl Cluster {
 
     /// Adds a cluster event for `action`, and logs its text.
     pub(crate) fn record_action(&self, node: usize, action: &GatewayAction) {
-        tracing::info!(
-            "{}",
-            self.update(|builder| builder.record_action(node, action, self.now_ms()))
-        );
+        let text = self.update(|builder| builder.record_action(node, action, self.now_ms()));
+        tracing::info!("{text}");
     }
 
     /// Applies `change` to the view. If the change is urgent, sends it to the browsers at once.
