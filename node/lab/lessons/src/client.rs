@@ -102,9 +102,9 @@ impl Client {
         Ok(self.published().find_map(judge))
     }
 
-    /// Describes all calls. With a `harm`, marks the two that contradict each other: the message's OK and the last read.
+    /// Describes all calls. With a `harm`, marks the OK of the harmed message.
     pub(crate) fn told(&self, harm: Option<Harm>) -> Vec<Told> {
-        let describe = |(place, call): (usize, &Call)| Told {
+        let describe = |call: &Call| Told {
             request: match call.request {
                 Request::Publish(message) => format!("publish {message} to {}", call.node),
                 Request::Read => format!("read from {}", call.node),
@@ -114,11 +114,10 @@ impl Client {
                 Answer::Messages(texts) => texts.join(", "),
                 Answer::Disconnected => "no answer: the connection broke".to_owned(),
             }),
-            harmed: harm.is_some_and(|(Harm::Missing(message) | Harm::Twice(message))| {
-                call.acknowledges(message) || place + 1 == self.calls.len()
-            }),
+            harmed: harm
+                .is_some_and(|(Harm::Missing(message) | Harm::Twice(message))| call.acknowledges(message)),
         };
-        self.calls.iter().enumerate().map(describe).collect()
+        self.calls.iter().map(describe).collect()
     }
 }
 

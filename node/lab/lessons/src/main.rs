@@ -40,7 +40,7 @@ struct Args {
     #[arg(long, value_name = "RUN")]
     trace: Option<String>,
     /// The seed of the simulations
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 2)]
     seed: u64,
 }
 
@@ -136,6 +136,12 @@ fn replay(bytes: Vec<u8>) -> Result<Lesson> {
     let mut cursor = Cursor::default();
     for caption in &mut lesson.captions {
         let frame = cursor.seek(&recording, std::mem::take(&mut caption.frame))?;
+        // No logger runs here, so this also shows that the gateway's events do not depend on its log level.
+        let mut events = frame.view.cluster_events.iter();
+        ensure!(
+            events.any(|event| event.text.contains("was started")),
+            "the gateway's own events are missing"
+        );
         if is_broken {
             let texts = serde_json::to_string(&(&frame.view, recording.about()))?;
             ensure!(!texts.contains(REASSURANCE), "the narration denies the loss");

@@ -32,7 +32,7 @@ pub(crate) struct Script {
 pub(crate) const SCRIPTS: [Script; 6] = [
     Script {
         name: "majority",
-        title: "Answer before a majority has it",
+        title: "Wait for a majority",
         rule: "The leader answers OK only when a majority of the nodes has stored the message.",
         bug: Some((
             Mutant::AckBeforeQuorum,
@@ -43,7 +43,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
     Script {
         name: "flush",
-        title: "Answer before the flush",
+        title: "Wait for the disk",
         rule: "A node confirms a message only after it has flushed the message to its disk.",
         bug: Some((
             Mutant::NoFsyncBeforeAck,
@@ -54,7 +54,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
     Script {
         name: "vote",
-        title: "Forget a vote",
+        title: "Remember your vote",
         rule: "A node flushes its vote to its disk before it answers, so that it remembers the vote after a restart.",
         bug: Some((
             Mutant::VoteNotSynced,
@@ -65,7 +65,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
     Script {
         name: "read",
-        title: "Read without asking a majority",
+        title: "Ask before you read",
         rule: "Before a leader answers a read, it asks a majority whether it still leads.",
         bug: Some((
             Mutant::LeaderReadsAlone,
@@ -76,7 +76,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
     Script {
         name: "dedup",
-        title: "Retry without dedup",
+        title: "Recognise a retry",
         rule: "The nodes remember the id of each message, and skip a repeat of that id.",
         bug: Some((Mutant::DedupOff, "The nodes ignore ids, and store every copy.")),
         nodes: 3,
@@ -84,7 +84,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
     Script {
         name: "partition",
-        title: "A partition of two and three",
+        title: "Two against three",
         rule: "Only the side with a majority commits, and its entries replace those of the minority.",
         bug: None,
         nodes: 5,
@@ -108,7 +108,7 @@ async fn majority(stage: &mut Stage, is_broken: bool) -> Result<()> {
     stage.say(format!("The network cuts {old} off from {second} and {third}."))?;
 
     stage.send(old, Publish("order-2"))?;
-    stage.wait(50).await?;
+    stage.wait(70).await?;
     ensure!(stage.client.has_ok("order-2") == is_broken);
     stage.say(if is_broken {
         format!("The client publishes order-2, and {old} answers OK although no other node has it.")
@@ -176,13 +176,14 @@ async fn vote(stage: &mut Stage, is_broken: bool) -> Result<()> {
 
     let [new, voter] = stage.elect([second, third]).await?;
     let (earlier, term) = (stage.status(old).term, stage.status(new).term);
-    stage.say(format!("{voter} votes for {new} in term {term}, and so promises to refuse {old}, the leader of term {earlier}."))?;
-
     // The new leader's first entry is still on its way. It would tell the voter of the new term.
     stage.cut(|_, _| true);
+    stage.settle().await?;
+    stage.say(format!("{voter} votes for {new} in term {term}, and so promises to refuse {old}, the leader of term {earlier}. Then {new} is cut off too."))?;
+
     stage.power_off(&[voter]).await?;
     stage.say(format!(
-        "{voter} loses power just after its vote, and {new} is cut off too."
+        "{voter} loses power before it has any entry of term {term}."
     ))?;
 
     stage.power_on(&[voter]).await?;
