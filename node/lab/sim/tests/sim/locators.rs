@@ -219,21 +219,31 @@ fn a_damaged_record_is_repaired_before_it_is_returned() {
 fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
     const TEXT: &[u8] = b"round 6 of 7-";
     let failure = failure(4, async |case| {
-        let (host, all) = (&case.cluster.hosts[0], case.files(".tmp").len());
+        let host = &case.cluster.hosts[0];
         host.set_free_bytes(Some(100 << 20));
         sleep(SETTLING).await;
-        // All nodes get the same damage, so that none can repair it.
+        assert!(case.files(".tmp").is_empty());
+        // All copies get the same damage, so that no node can repair it.
+        let mut damaged = Vec::new();
         for host in case.cluster.hosts.iter() {
             for (path, bytes) in host.disk().contents() {
-                if let Some(position) = bytes.windows(TEXT.len()).position(|part| part == TEXT) {
+                for position in (0..bytes.len()).filter(|at| bytes[*at..].starts_with(TEXT)) {
                     host.disk().flip_byte(&path, position);
+                    damaged.push(path.clone());
                 }
             }
         }
         host.set_free_bytes(None);
         sleep(SETTLING).await;
-        assert!(all > 3, "{all}");
-        assert_eq!(case.files(".tmp").len(), all - 1);
+        // A locator's name begins with its first and its last entry.
+        let entries = |path: PathBuf| -> Option<(u64, u64)> {
+            let mut parts = path.file_name()?.to_str()?.split(['-', '.']);
+            parts.next()?.parse().ok().zip(parts.next()?.parse().ok())
+        };
+        let located: Vec<_> = case.files(".tmp").into_keys().filter_map(entries).collect();
+        let gaps = located.windows(2).filter(|pair| pair[0].1 + 1 < pair[1].0);
+        let warnings = host.status().map(|status| status.warnings);
+        assert_eq!(gaps.count(), 1, "{located:?} {damaged:?} {warnings:?}");
     });
     assert_eq!(failure, None);
 }
