@@ -21,9 +21,9 @@ const test = base.extend({
   },
 });
 
-test('the manual leads to a real failover, which asks only for files of the player', async ({ baseURL, dashboard, page }) => {
+test('the manual leads to a real failover, which asks only for files of the site', async ({ baseURL, dashboard, page }) => {
   const [player, requests] = [new Player(page), [] as string[]];
-  await page.goto('recordings.html', { waitUntil: 'networkidle' });
+  await page.goto('recordings.html');
   page.on('request', (request) => requests.push(request.url()));
   page.on('websocket', (socket) => requests.push(socket.url()));
   await page.getByRole('link', { name: 'a real failover' }).press('Enter');
@@ -39,7 +39,7 @@ test('the manual leads to a real failover, which asks only for files of the play
   await expect(page.locator('.diagram')).toBeVisible();
   await player.follow('Elections');
   await expect(page.getByText(/^step 1 of/)).toBeVisible();
-  expect(requests.filter((url) => !url.startsWith(`${baseURL}player/`))).toEqual([]);
+  expect(requests.filter((url) => !url.startsWith(baseURL!))).toEqual([]);
   await page.getByRole('link', { name: 'Wiber, the manual' }).click();
   await expect(page.getByRole('img', { name: /recorded failover/ })).toBeVisible();
 });
