@@ -22,6 +22,14 @@ impl Node {
                 line.clear();
                 continue;
             }
+            // Like a node before 0.4.0, so that the gateway must subscribe again without the option.
+            if line.contains(" --deletions") {
+                stream
+                    .write_all(b"ERR usage: SUBSCRIBE <topic> [--start]\n")
+                    .await?;
+                line.clear();
+                continue;
+            }
             let command = Command::parse(line.trim_end().as_bytes()).unwrap();
             if let Command::Publish(publish) = &command {
                 // The body ends with a line end.
