@@ -109,7 +109,7 @@ pub fn player_document(files: &PageFiles) -> impl IntoView + use<> {
                 <title>"Lessons and recordings · Wiber"</title>
             </head>
             <body>
-                <noscript>"The player needs JavaScript and WebAssembly."</noscript>
+                <p class="player-needs">"Loading the player. It needs JavaScript and a web server, such as "<code>"python3 -m http.server"</code>"."</p>
                 {glossary::definitions()}
             </body>
         </html>

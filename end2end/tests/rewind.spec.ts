@@ -89,8 +89,8 @@ test('a replay shows every view of the live page, in order, and asks the cluster
     await expect(async () => {
       await page.keyboard.press('Shift+ArrowLeft');
       expect(await player.deck.getByRole('status').textContent()).toContain('leads term');
+      expect(await dashboard.headline.textContent()).toContain('2 of 3 alive');
     }).toPass({ intervals: [0] });
-    await expect(dashboard.headline).toContainText('2 of 3 alive');
     await expectGoodLooks(page, 'rewind');
   });
 
@@ -98,6 +98,7 @@ test('a replay shows every view of the live page, in order, and asks the cluster
     const outside = page.locator('.past > :not(.deck) :is(form, a[href^="/"])');
     await expect(outside).toHaveCount(0);
     await page.locator('.happened li', { hasText: 'leads term' }).first().getByRole('link').click();
+    await expect(dashboard.arrowElements('vote').first()).toBeAttached();
     await page.locator('.diagram').press('ArrowLeft');
     await expect(page.locator('.selected-event')).toBeVisible();
     await expect(outside).toHaveCount(0);
@@ -170,6 +171,8 @@ test('the timeline rewinds, and a saved stretch opens with no node running', asy
 
   await page.reload();
   await expect(page.getByRole('alert')).toContainText('Open that file again');
+  await page.goto('/rewind?at=1');
+  await expect(page.getByText('no longer kept')).toBeVisible();
 });
 
 test('each lesson ends in harm only with its rule broken', async ({ dashboard, page }) => {
@@ -188,10 +191,12 @@ test('each lesson ends in harm only with its rule broken', async ({ dashboard, p
     expect((await page.locator('.told .harmed').count()) > 0).toBe(isBroken);
     if (run === 1) {
       await expectGoodLooks(page, 'lesson');
+      const frame = await player.frame();
       await player.follow('Frame by frame');
       await expect(page.locator('.past')).toContainText('guarantees do not hold');
       await expect(page.locator('.past')).not.toContainText(/without losing a write|nothing acknowledged is lost/i);
-      await page.goBack();
+      await player.expectFrame(frame);
+      await player.follow('Back to the lesson');
     }
     if (run < 10) await page.locator('.lesson-next a').press('Enter');
   }

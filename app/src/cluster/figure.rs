@@ -350,7 +350,7 @@ fn description(node: &NodeView, axis: Option<&Axis>) -> String {
 /// The text beside the figure's title that explains how to read the figure.
 pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
     let how = if use_past().is_some_and(|past| !past.is_intact) {
-        "Each bar is an entry, above its term. The labels are what each node believes, which may be false here.".into_any()
+        "Each bar is an entry, above its term. The positions are each node’s own claims, which may be false here.".into_any()
     } else {
         explained_text(
             "Each bar is an [entry], above its term. It is [flushed] to disk, [committed] once a [majority] has it, then \

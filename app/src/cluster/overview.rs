@@ -54,13 +54,13 @@ pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
 pub fn Lede(facts: ClusterSignals) -> impl IntoView {
     let headline = facts.headline;
     let commit_rate = memo(move || headline.with(|headline| headline.commit_rate.clone()));
-    let is_intact = use_past().is_none_or(|past| past.is_intact);
-    let explanation = memo(move || {
-        if is_intact {
-            headline.read().explanation.clone()
-        } else {
+    let past = use_past();
+    let explanation = memo(move || match (past, headline.read().explanation.clone()) {
+        (Some(past), _) if !past.is_intact => {
             "These nodes break a rule, so Wiber’s guarantees do not hold.".to_owned()
         }
+        (Some(_), _) if facts.summary.read().running.is_empty() => "No node ran at this moment.".to_owned(),
+        (_, explanation) => explanation,
     });
     let spoken = memo(move || headline.with(Headline::plain_text));
     view! {

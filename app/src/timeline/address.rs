@@ -30,7 +30,7 @@ impl Moment {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let below = |text: &str, bound| {
             text.parse::<i64>()
                 .ok()
@@ -136,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    fn parse(query: &str) -> Address {
+    pub fn parse(query: &str) -> Address {
         let parameters: HashMap<String, String> = serde_urlencoded::from_str(query).unwrap();
         Address::parse(&|name| parameters.get(name).cloned())
     }

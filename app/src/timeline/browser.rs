@@ -14,6 +14,7 @@ use web_sys::{Element, IntersectionObserver, IntersectionObserverEntry, ResizeOb
 
 pub(super) use self::download::download;
 use super::{
+    address::Moment,
     pace::{RateLimit, news},
     state::State,
 };
@@ -46,11 +47,14 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
 }
 
 /// Follows a recording without delay. Another frame ends the selection, and shows its newest events.
+/// If a link to an event has led to the frame, the diagram shows that event instead.
 fn redraw_each_frame(state: State) {
+    let query = leptos_router::hooks::use_query_map();
     Effect::new(move |_| {
         state.live().trace_mark();
-        if !state.is_live.get_untracked() {
-            state.go_live();
+        let linked = query.read_untracked().get_str("event").and_then(Moment::parse);
+        if linked.is_some() || !state.is_live.get_untracked() {
+            state.change(&|address| (address.at, address.selected) = (linked, None));
         }
     });
     Effect::new(move |_| {
@@ -126,7 +130,7 @@ fn pause_with_page(state: State) {
 
 /// Brings the diagram into a small window, if the page was opened at a moment.
 fn scroll_to_moment(state: State, frame: &Element) {
-    if state.docked || state.is_live.get_untracked() {
+    if !state.has_url() || state.is_live.get_untracked() {
         return;
     }
     let (frame, options) = (frame.clone(), web_sys::ScrollIntoViewOptions::new());

@@ -19,11 +19,12 @@ pub(super) enum Move {
 
 fn move_of(event: &KeyboardEvent) -> Option<Move> {
     let is_on = |selector| event_target::<Element>(event).matches(selector) == Ok(true);
-    if event.ctrl_key() || event.alt_key() || event.meta_key() || !is_on(".past, .deck :not(select)") {
+    if event.ctrl_key() || event.alt_key() || event.meta_key() || !is_on(".past, .deck *") {
         return None;
     }
     // Outside the slider, the keys that scroll the page keep doing so.
     Some(match (event.key().as_str(), is_on("input")) {
+        (key, _) if key != " " && is_on("select") => return None,
         ("ArrowLeft", _) if event.shift_key() => Move::PreviousEvent,
         ("ArrowRight", _) if event.shift_key() => Move::NextEvent,
         ("ArrowLeft", _) | ("ArrowDown", true) => Move::Previous,

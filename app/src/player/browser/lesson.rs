@@ -7,6 +7,7 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
 use wiber_api::{
     recording::{Caption, Lesson},
+    sort::sort_by_key,
     words::{grouped, list},
 };
 
@@ -33,10 +34,7 @@ const LETTER_MS: u64 = 45;
 
 pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
     let (query, count) = (use_query_map(), lesson.captions.len());
-    let title = match tape.source {
-        Source::Intact(shipped) | Source::Broken(shipped) => shipped.title.to_owned(),
-        _ => tape.recording().about().title.clone(),
-    };
+    let title = tape.title();
     let (lede, captions) = (lede(&title, &lesson), StoredValue::new(lesson.captions));
     // Steps count from 1.
     let step = memo(move || {
@@ -49,7 +47,13 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
     });
     let caption = memo(move || captions.read_value()[step.get() - 1].clone());
     tape.show(caption.read().frame);
-    Effect::new(move |_| tape.show(caption.get().frame));
+    Effect::new(move |_| {
+        let frame = caption.get().frame;
+        // This effect may run once more after a tab has taken over the tape.
+        if query.read_untracked().get_str("view").is_none() {
+            tape.show(frame);
+        }
+    });
     tape.provide(Some(Callback::new(move |node: String| {
         block("held", memo(move || held(&caption.read(), &node)))
     })));
@@ -210,15 +214,21 @@ fn held(caption: &Caption, node: &str) -> Markup {
     if messages.is_empty() {
         return markup!("<p class=\"small q\">None of the client’s messages.</p>{cut}"; cut);
     }
+    // Copies of one entry stand in one column.
+    let all = caption.logs.iter().flat_map(|log| &log.messages);
+    let mut indexes: Vec<u64> = all.map(|message| message.index).collect();
+    sort_by_key(&mut indexes, |index| *index);
+    indexes.dedup();
     let items = messages.iter().map(|message| {
+        let column = 1 + indexes.partition_point(|index| *index < message.index);
         let (class, state) = match (message.skipped, message.on_disk) {
             (true, _) => ("skipped", "duplicate"),
             (false, true) => ("on-disk", "on disk"),
             (false, false) => ("in-memory", "memory only"),
         };
         markup!(
-            "<li class=\"{class}\"><b>{}</b> <span>entry {}</span> <span>{state}</span></li>",
-            message.label, grouped(message.index); class, state
+            "<li class=\"{class}\" style=\"grid-column:{column}\"><b>{}</b> <span>entry {}</span> <span>{state}</span></li>",
+            message.label, grouped(message.index); class, column, state
         )
     });
     markup!("<ul aria-label=\"Messages on {node}\">{}</ul>{cut}", items.collect::<Markup>(); node, cut)

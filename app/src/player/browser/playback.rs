@@ -14,6 +14,8 @@ use crate::{
 
 /// How many times slower than reality a recording can play.
 pub(super) const SLOWDOWNS: [u32; 4] = [1, 4, 20, 100];
+/// A link to an event opens a frame this much later, because the nodes send their trace in batches.
+const LATE_MS: i64 = 600;
 const TICK_MS: u32 = 40;
 /// The URL follows after the position has rested this long. Browsers limit how often a page may change its URL.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -50,7 +52,7 @@ impl Playback {
         let in_url =
             memo(move || ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok()));
         let wanted = move || match in_url.get() {
-            [_, Some(event_ms)] => Some(tape.frame_of_event(event_ms)),
+            [_, Some(event_ms)] => Some(tape.recording().frame_at(event_ms.saturating_add(LATE_MS))),
             // Frames may share a millisecond, so the URL of the shown frame must not move the player.
             [at_ms, None] => at_ms
                 .filter(|at_ms| *at_ms != tape.time_ms(tape.frame.get_untracked()))
@@ -69,7 +71,8 @@ impl Playback {
                     tape.replace_url(&format!("view={}&at={at_ms}", tab.get_untracked()));
                 }
             };
-            if let Some(Ok(timer)) = before.map(|()| set_timeout_with_handle(write, SETTLE)) {
+            let has_moved = before.is_some() || in_url.get_untracked()[1] >= Some(tape.time_ms(0));
+            if let Some(Ok(timer)) = has_moved.then(|| set_timeout_with_handle(write, SETTLE)) {
                 on_cleanup(move || timer.clear());
             }
         });

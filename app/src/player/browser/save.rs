@@ -41,7 +41,7 @@ pub(super) fn save_form(tape: Tape) -> AnyView {
         <span>"From "<span class="m">{time(0)}</span>{choose("start at this moment", 0)}</span>
         <span>"to "<span class="m">{time(1)}</span>{choose("end at this moment", 1)}</span>
         {button("btn primary", label, save)}
-        <i class="q">"Any dashboard opens the file. It holds no message bodies."</i>
+        <i class="q">"Any dashboard opens the file. It holds names and ids, but no message bodies."</i>
         {note("alarm", error.into())}
     }
     .into_any()

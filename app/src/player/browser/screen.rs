@@ -22,7 +22,8 @@ use crate::{
     timeline,
     ui::{
         calendar::Zone,
-        controls::{button, text},
+        controls::{button, note, text},
+        parts::text_if,
         title_text,
     },
 };
@@ -73,6 +74,14 @@ fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
         view! { <a href=href aria-current=derived(move || (tab.get() == name).then_some("page"))>{label}</a> }
             .into_any()
     });
+    let too_early = text(move || {
+        let asked = ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok());
+        let is_too_early = asked.into_iter().flatten().any(|at_ms| at_ms < tape.time_ms(0));
+        text_if(
+            is_too_early,
+            "The moment of this link is no longer kept. The recording begins here.",
+        )
+    });
     let is_saving = RwSignal::new(false);
     let deck = view! {
         <section class="deck" aria-label="Player">
@@ -95,7 +104,12 @@ fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
             }
         })
     });
-    with_keys(tape, "past", go, vec![deck.into_any(), content])
+    with_keys(
+        tape,
+        "past",
+        go,
+        vec![deck.into_any(), note("refusal", too_early), content],
+    )
 }
 
 /// Says what kind of recording this is, and which of its moments is shown.
@@ -110,7 +124,7 @@ fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
     };
     let about = text(move || {
         let (day, year) = Zone(live.utc_offset_min()).date(playback.at_ms.get());
-        match (&recording.about().lesson, recording.about().title.as_str()) {
+        match (&recording.about().lesson, tape.title().as_str()) {
             (Some(_), title) => title.to_owned(),
             (None, "") => format!("{day} {year}"),
             (None, title) => format!("{day} {year} · {title}"),
@@ -136,7 +150,7 @@ fn actions(
     // A stretch of a lesson would lose its narration, and pass for a real cluster.
     let is_lesson = tape.recording().about().lesson.is_some();
     let (way_out, href): (_, Signal<String>) = if is_lesson {
-        ("Back to the lesson", tape.source.href().into())
+        ("Back to the lesson", derived(move || step_link(tape)))
     } else if is_rewind {
         (
             "Back to now",
@@ -156,6 +170,18 @@ fn actions(
         </div>
     }
     .into_any()
+}
+
+/// Returns the link to the lesson's step in which the shown frame lies.
+fn step_link(tape: Tape) -> String {
+    let (recording, frame) = (tape.recording(), tape.frame.get());
+    let captions = recording
+        .about()
+        .lesson
+        .iter()
+        .flat_map(|lesson| &lesson.captions);
+    let step = captions.filter(|caption| caption.frame <= frame).count();
+    tape.href(&format!("step={}", step.max(1)))
 }
 
 fn frame(tape: Tape, is_timeline: bool) -> AnyView {
@@ -184,10 +210,16 @@ fn frame(tape: Tape, is_timeline: bool) -> AnyView {
 fn elections(tape: Tape) -> AnyView {
     let query = use_query_map();
     let term = memo(move || query.read().get("term"));
+    // Without a term, the election nearest to the slider is shown.
+    let (recording, at_us) = (tape.recording(), tape.time_ms(tape.frame.get()) * 1_000);
+    let results = recording.about().elections.iter().map(|story| &story.result);
+    let nearest = results
+        .min_by_key(|result| result.at_us.abs_diff(at_us))
+        .map(|result| result.term);
     let read = move || {
         Some(
             tape.recording()
-                .election(term.get().and_then(|term| term.parse().ok())),
+                .election(term.get().and_then(|term| term.parse().ok()).or(nearest)),
         )
     };
     let trace = RwSignal::new(read());

@@ -15,9 +15,6 @@ use crate::{
     past::Past,
 };
 
-/// An event reaches the gateway at most this long after it has happened.
-const LATE_MS: i64 = 2_000;
-
 #[derive(Clone, Copy)]
 pub(super) struct Tape {
     pub source: Source,
@@ -63,6 +60,13 @@ impl Tape {
         self.recording.get_value()
     }
 
+    pub(super) fn title(self) -> String {
+        match self.source {
+            Source::Intact(lesson) | Source::Broken(lesson) => lesson.title.to_owned(),
+            _ => self.recording().about().title.clone(),
+        }
+    }
+
     pub(super) fn is_intact(self) -> bool {
         (self.recording().about().lesson.as_ref()).is_none_or(|lesson| lesson.broken.is_none())
     }
@@ -94,20 +98,6 @@ impl Tape {
             // The caller may be building the very view that the refusal removes.
             Err(refusal) => spawn_local(async move { _ = self.refuse.try_run(refusal.to_string()) }),
         }
-    }
-
-    /// Returns the first frame that lists the event of `at_ms`, or else the first frame after that time.
-    pub(super) fn frame_of_event(self, at_ms: i64) -> usize {
-        let (recording, mut cursor) = (self.recording(), self.cursor.write_value());
-        let first = recording.frame_at(at_ms);
-        let found = (first..=recording.frame_at(at_ms.saturating_add(LATE_MS))).find(|frame| {
-            // `show` reports a damaged frame.
-            cursor
-                .seek(&recording, *frame)
-                .ok()
-                .is_none_or(|frame| frame.view.cluster_events.iter().any(|event| event.at_ms == at_ms))
-        });
-        found.unwrap_or(first + 1)
     }
 
     /// Returns a link to the `position` in this recording, which is the end of a query.
