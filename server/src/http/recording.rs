@@ -60,7 +60,7 @@ async fn save(
         ApiError::new(
             StatusCode::NOT_FOUND,
             "Nothing is recorded between these times. The gateway keeps at most ten minutes, and only since it started. \
-             Leave out `from_ms` and `to_ms` to get all of them.",
+             `from_ms` must be before `to_ms`. Leave out both to get everything.",
         )
     };
     if from_ms > end_ms {

@@ -84,7 +84,7 @@ impl Outline {
     }
 
     fn node_change(&self, before: &Self) -> Option<(MomentKind, String)> {
-        self.nodes.iter().find_map(|(id, is_live, standing)| {
+        let changes = self.nodes.iter().filter_map(|(id, is_live, standing)| {
             let (_, was_live, stood) = before.nodes.iter().find(|node| node.0 == *id)?;
             let (kind, text) = match (was_live, is_live, standing) {
                 (true, false, _) => (MomentKind::Down, "stops reporting"),
@@ -96,7 +96,8 @@ impl Outline {
                 _ => (MomentKind::Members, "no longer takes part"),
             };
             Some((kind, format!("{id} {text}.")))
-        })
+        });
+        changes.reduce(|(kind, text), (_, next)| (kind, format!("{text} {next}")))
     }
 
     fn fault_change(&self, before: &Self) -> Option<Fault> {

@@ -23,7 +23,7 @@ use crate::{
 const WINDOW_EVENTS: usize = 2_000;
 const WINDOW_MS: i64 = 5_000;
 /// A longer time between two frames is a gap.
-const GAP_MS: i64 = 10 * HEARTBEAT_MS.cast_signed();
+const GAP_MS: i64 = 3 * HEARTBEAT_MS.cast_signed();
 
 /// Records the last ten minutes of a feed.
 pub struct Recorder {
@@ -116,10 +116,12 @@ impl Recorder {
         view.nodes.iter_mut().for_each(NodeView::drop_lists);
         let before = std::mem::replace(&mut self.view, view);
         self.follow_clock(before.at_ms);
+        let mut missed = Vec::from(self.view.cluster_events.clone());
+        missed.retain(|event| !before.cluster_events.contains(event));
         self.ring.seal();
         self.push_snapshot(Summary {
             at_ms: self.view.at_ms,
-            moment: Outline::of(&self.view).moment_since(&Outline::of(&before), &[]),
+            moment: Outline::of(&self.view).moment_since(&Outline::of(&before), &missed),
             is_thinned: false,
             follows_gap: true,
         });

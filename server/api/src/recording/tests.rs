@@ -10,7 +10,7 @@ use super::*;
 use crate::{
     fixture::{at_positions, cluster, gone, live},
     invariants::{Invariant, InvariantsReport, Light},
-    view::{Change, ClusterView, NodeView},
+    view::{Change, ClusterEvent, ClusterView, NodeView},
 };
 
 fn start() -> ClusterView {
@@ -217,19 +217,20 @@ fn thinning_keeps_votes_and_is_marked_like_gaps() {
     let vote = TraceEvent::new("n2", EventKind::Vote, 2);
     add(&mut recorder, 100, vec![], (0..2_000).map(event).collect());
     add(&mut recorder, 200, vec![], vec![vote.clone(), event(2_001)]);
-    add(&mut recorder, 30_000, vec![], vec![event(2_002)]);
-    add(&mut recorder, 39_000, vec![], vec![]);
+    add(&mut recorder, 6_000, vec![], vec![event(2_002)]);
+    add(&mut recorder, 9_000, vec![], vec![]);
+    add(&mut recorder, 12_000, vec![], vec![]);
     recorder.resume(ClusterView {
         seq: 900,
-        at_ms: 40_000,
+        at_ms: 13_000,
         ..start()
     });
     let (recording, mut cursor) = (opened(&recorder), Cursor::default());
     assert_eq!(
         marks(&recording),
         [
-            (MarkKind::Gap, 200, 30_000),
-            (MarkKind::Gap, 39_000, 40_000),
+            (MarkKind::Gap, 200, 6_000),
+            (MarkKind::Gap, 12_000, 13_000),
             (MarkKind::Thinned, 100, 200)
         ]
     );
@@ -244,7 +245,7 @@ fn thinning_keeps_votes_and_is_marked_like_gaps() {
             .take(2))
         .eq([&event(2_002), &vote])
     );
-    assert_eq!(cursor.seek(&recording, 5).unwrap().view.seq, 900);
+    assert_eq!(cursor.seek(&recording, 6).unwrap().view.seq, 900);
 }
 
 #[test]
@@ -274,6 +275,34 @@ fn the_moments_of_a_failover_are_the_loss_the_new_leader_and_the_return() {
         told(&Recording::open(recording.cut(2..=3)).unwrap()),
         ["1 n2 leads term 2."]
     );
+}
+
+#[test]
+fn a_moment_names_all_lost_nodes_and_an_alarm_in_a_gap() {
+    let mut recorder = Recorder::new(ClusterView {
+        cluster_events: [].into(),
+        ..start()
+    });
+    add(&mut recorder, 1, vec![gone("n1", true), gone("n2", true)], vec![]);
+    let alarm = ClusterEvent {
+        seq: 1,
+        at_ms: 1,
+        order: 1,
+        node: None,
+        term: 1,
+        text: "Disk full.".into(),
+        alarm: true,
+    };
+    recorder.resume(ClusterView {
+        cluster_events: [alarm].into(),
+        ..recorder.view().clone()
+    });
+    let texts: Vec<_> = (opened(&recorder)
+        .moments()
+        .iter()
+        .map(|moment| moment.text.clone()))
+    .collect();
+    assert_eq!(texts, ["n1 stops reporting. n2 stops reporting.", "Disk full."]);
 }
 
 #[test]
