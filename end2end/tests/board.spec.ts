@@ -72,7 +72,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
     expect(status.split('\n').filter((line) => line.startsWith('needs attention'))).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
 
     for (const [name, headline, gloss] of [
-      ['sms', /jobs wait \(the queue’s rate\)/, /rate 1\/2 s holds the jobs back/],
+      ['sms', /jobs wait \(the queue’s rate\)/, /rate 1\/2 s holds the jobs back\.(?!.*recent pace)/],
       ['invoices', /· job \S+ has failed \d+ times: no tax id/, /cancel it/],
       ['reports', /a worker hangs/, /restart it/],
       ['thumbnails', /no worker for 5\sjobs/, /next worker/],

@@ -86,7 +86,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
     await dashboard.press('1 dead');
     await page.getByRole('link', { name: 'pack-0' }).press('Enter');
     await expect(dashboard.headline).toHaveText('pack-0 is dead: ValueError: secret box');
-    await expect(button(page, 'Drop…')).toBeVisible();
+    await expect(button(page, 'Cancel…')).toBeVisible();
     await page.getByRole('link', { name: '..', exact: true }).click();
     await expect(page).toHaveURL(/orders\/job\?id=\.\.&serial=/);
   });

@@ -87,7 +87,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
       await expect(async () => {
         const html = await (await request.get(`/queues${path}`, { headers: { authorization: `Bearer ${cluster.token('look')}` } })).text();
         expect(html).toContain(seen);
-        expect(html).not.toMatch(/secret|data-act|or drop them/);
+        expect(html).not.toMatch(/secret|data-act|or cancel them/);
       }).toPass();
     }
   });

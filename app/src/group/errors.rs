@@ -63,11 +63,21 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
     }
 }
 
+/// Returns the verb and the label of each button for a state. The labels of a row must differ.
+fn offers(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
+    verbs(state, group.is_queue())
+        .iter()
+        .map(move |&verb| match verb {
+            "drop" if group.has_records() => ("cancel", "cancel dead"),
+            _ => (verb, label(verb)),
+        })
+}
+
 fn row(group: Group, of: &ErrorKind, may_operate: bool) -> Row {
     let lines = states(of).map(|(state, count, after)| {
         let words = format!("{} {}", grouped(count), state.word());
-        let offered = verbs(state, group.is_queue()).iter().filter(|_| may_operate);
-        let buttons: Markup = offered.map(|verb| action(label(verb), &format!("all with “{}”", of.text))).collect();
+        let offered = offers(group, state).filter(|_| may_operate);
+        let buttons: Markup = offered.map(|(_, label)| action(label, &format!("all with “{}”", of.text))).collect();
         markup!("<div class=acts>{} {buttons}</div>", anchor(&href(group, &filter(of, state), after), &words); buttons)
     });
     (of.kind.clone(), vec![bdi(&of.text), lines.collect()])
@@ -95,9 +105,7 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
         let request = loaded.read(|errors| {
             let of = errors.kinds.iter().find(|of| of.kind == kind)?;
             states(of).find_map(|(state, count, _)| {
-                let verb = verbs(state, group.is_queue())
-                    .iter()
-                    .find(|verb| label(verb) == pressed)?;
+                let (verb, _) = offers(group, state).find(|(_, label)| *label == pressed)?;
                 let name = format!("{} with “{}”", attention::jobs(count), isolated(&of.text));
                 Some(Request {
                     verb,

@@ -130,8 +130,8 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
         }
         Some(Harm::Parked | Harm::Dead) if !causes.may_operate => "Dead jobs wait for somebody with the role operate.".to_owned(),
         Some(Harm::Parked | Harm::Dead) => {
-            let verb = if group.summary.group == QUEUE_GROUP { "retry" } else { "redrive" };
-            format!("Mend the cause and {verb} the dead jobs, or drop them.")
+            let (verb, end) = if group.summary.group == QUEUE_GROUP { ("retry", "cancel") } else { ("redrive", "drop") };
+            format!("Mend the cause and {verb} the dead jobs, or {end} them.")
         }
         _ => String::new(),
     }
@@ -161,7 +161,11 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
             "All workers are busy, so another one would help. ",
         ),
     };
-    let left = of.left_ms.filter(|ms| *ms >= 5_000 && of.stalled_ms < 30_000);
+    // A rate lets its first jobs start at once, so the recent pace says little about the rest.
+    let is_rate_limited = matches!(of.held_by, Some(LaneWait::Rate | LaneWait::LaneRate));
+    let left = of
+        .left_ms
+        .filter(|ms| !is_rate_limited && *ms >= 5_000 && of.stalled_ms < 30_000);
     let left = left.map(|ms| format!("At the recent pace, the backlog takes {}.", roughly(ms)));
     cause + &left.unwrap_or_default()
 }
@@ -219,7 +223,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         text_if(
             topic.delayed > 0,
             format!(
-                "{} scheduled for later.",
+                "{} delayed.",
                 counted(topic.delayed, "more job is", "more jobs are")
             ),
         ),

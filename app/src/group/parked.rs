@@ -127,7 +127,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
             });
         }
     });
-    let hint = "The later jobs of these keys wait until the dead job runs again or is dropped.";
+    let hint = "The later jobs of these keys wait until the dead job runs again or is given up.";
     let section = section(
         "",
         "Parked keys",

@@ -42,7 +42,6 @@ pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError
         (0, _) => Err(ApiError::new(
             "Not retried: another job has its unique name. Retry it when that job has ended.".to_owned(),
         )),
-        _ if action == "drop" => Ok("Dropped. The job counts as cancelled.".to_owned()),
         _ if action == "cancel" => Ok("Cancelled.".to_owned()),
         _ => Ok("The job may start now.".to_owned()),
     }
@@ -103,9 +102,8 @@ impl Actions {
 
     fn steer(self, action: &'static str) {
         let address = self.job.address.get_untracked();
-        let route = if action == "drop" { "cancel" } else { action };
         self.run(action == "retry", async move {
-            steered(action, &address.post(route, json!({})).await?)
+            steered(action, &address.post(action, json!({})).await?)
         });
     }
 
@@ -128,13 +126,6 @@ impl Actions {
                 request_animation_frame(|| focus(".job-form :is(input, textarea, button.word)"));
             })
         };
-        let end = move || {
-            if state() == Some(JobStatus::Dead) {
-                "Drop…"
-            } else {
-                "Cancel…"
-            }
-        };
         let has_data = move || state().is_some() && job.texts.read(|texts| texts.data.is_some());
         let buttons = vec![
             button("btn primary", text(move || retry().to_owned()), move || {
@@ -147,7 +138,7 @@ impl Actions {
             ),
             opener(
                 Form::Cancel,
-                text(move || text_if(may_operate && is_open(), end())),
+                text(move || text_if(may_operate && is_open(), "Cancel…")),
             ),
         ];
         view! { <div class="actions">{buttons}</div> }.into_any()
@@ -198,10 +189,6 @@ impl Actions {
     }
 
     fn cancel_form(self) -> AnyView {
-        let (verb, label) = match self.job.record.read().state {
-            JobStatus::Dead => ("drop", "Drop the job"),
-            _ => ("cancel", "Cancel the job"),
-        };
         let question = memo(move || {
             let record = self.job.record.read();
             let has_children = record
@@ -210,14 +197,14 @@ impl Actions {
                 .any(|step| step.state == StepState::Open && step.kind == StepKind::Join);
             let children = text_if(has_children, " and the children that it waits for");
             format!(
-                "Really {verb} this {} job{children}? This cannot be undone.",
+                "Really cancel this {} job{children}? This cannot be undone.",
                 record.state.word()
             )
         });
         self.form(
-            label,
+            "Cancel the job",
             vec![paragraph("", question)],
-            Box::new(move || self.steer(verb)),
+            Box::new(move || self.steer("cancel")),
         )
     }
 

@@ -180,9 +180,12 @@ fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Option<&'
 
 async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     let mut queues = client.queues().await?;
-    if let Some(pattern) = listed_pattern(options, &queues) {
-        let pattern = Pattern::new(pattern)?;
+    if let Some(word) = listed_pattern(options, &queues) {
+        let (pattern, has_queues) = (Pattern::new(word)?, !queues.is_empty());
         queues.retain(|queue| pattern.matches(&queue.name));
+        if has_queues && queues.is_empty() && !options.json {
+            return print(&format!("no queues match {}\n", one_line(word))).map(drop);
+        }
     }
     // The rare columns come last, so that the others keep their places for scripts.
     let needed = |queue: &Queue| {

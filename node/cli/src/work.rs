@@ -48,7 +48,7 @@ Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the queue or gr
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
     /// The queue, which is created if it is missing. With --group, any topic
-    #[arg(value_parser = topic::topic_name)]
+    #[arg(value_name = "QUEUE", value_parser = topic::topic_name)]
     topic: String,
     /// The program and its arguments, behind `--`
     #[arg(required = true, value_name = "COMMAND")]

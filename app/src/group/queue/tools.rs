@@ -19,6 +19,7 @@ use crate::{
 
 pub(super) fn verbs(state: JobStatus) -> &'static [&'static str] {
     match state.state() {
+        Some(JobState::Dead) => &["retry", "cancel"],
         Some(state) => actions::verbs(state, true),
         None if state == JobStatus::Delayed => &["run", "cancel"],
         None => &["cancel"],

@@ -67,6 +67,7 @@ pub(crate) fn described(settings: &GroupPolicy) -> String {
         .into_iter()
         .filter(|named| !named.0.is_about_lanes() || chosen.contains(named));
     let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
+        ("max_deliveries", count) if count == "1" => "1 attempt".to_owned(),
         ("max_deliveries", count) => format!("{count} attempts"),
         ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),
         (_, value) => format!("{} {}", field.option.replace('-', " "), one_line(&value)),

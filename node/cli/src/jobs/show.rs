@@ -2,12 +2,12 @@
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_client::{Attempt, AttemptOutcome, Client, JobRecord, JobStatus, JobStep};
+use wiber_client::{Attempt, AttemptOutcome, Client, JobRecord, JobStatus, JobStep, WorkError};
 
 use super::{queue::QueueName, steps};
 use crate::{
     format::{print_json, without_controls, zoned_time},
-    output::print,
+    output::{print, warn},
     topic, units,
 };
 
@@ -38,6 +38,19 @@ impl ShowOptions {
         if is_json {
             print_json(&job)
         } else {
+            if job.state == JobStatus::Waiting {
+                // Only the outline says why a job does not start. A user who may see only their own jobs gets none.
+                match client
+                    .job(&self.queue.name, &self.id)
+                    .with_serial(job.serial)
+                    .outline()
+                    .await
+                {
+                    Ok(outline) => job.held_up = outline.and_then(|of| of.held_up),
+                    Err(WorkError::Rejected(_)) => {}
+                    Err(error) => warn(&format!("it is not known why the job waits: {error}")),
+                }
+            }
             print(&described(&job)).map(drop)
         }
     }

@@ -135,6 +135,10 @@ impl SteerOptions {
                 (Steering::Cancel, Some(state @ (JobStatus::Done | JobStatus::Lost))) => {
                     format!("the job {id} is {} already", state.word())
                 }
+                (Steering::Retry, Some(state)) => {
+                    warn(&format!("the job {id} is {}, so it needs no retry", state.word()));
+                    continue;
+                }
                 _ => continue,
             });
         }

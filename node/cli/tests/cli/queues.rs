@@ -333,6 +333,7 @@ fn an_action_without_a_queue_lists_only_an_existing_queue_of_its_name() {
     assert_eq!(cluster.ok("queues list"), cluster.ok("queues"));
     let bare = says(&cluster, "queues delete --json", 0, "needs the name of a queue");
     assert_eq!(bare, cluster.ok("queues other --json"));
+    assert_eq!(cluster.ok("queues ls"), "no queues match ls\n");
     says(&cluster, "queues delete --yes", 2, "<QUEUE>");
     for noun in ["topics", "groups"] {
         says(&cluster, &format!("{noun} list"), 0, "name of a topic");
@@ -355,7 +356,14 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
     await_count(&cluster, "dead", 1);
     assert_eq!(cluster.ok("queues pause q"), "paused q\n");
     drop(failing);
-    cluster.ok("jobs add q x");
+    cluster.ok("jobs add q x --id held");
+    says(
+        &cluster,
+        "jobs retry q held",
+        0,
+        "is waiting, so it needs no retry",
+    );
+    assert!(cluster.ok("jobs show q held").contains("paused"));
     cluster.ok("jobs add q x --delay 1h");
     cluster.ok("queues dismiss q --harms dead");
     let state = || {
