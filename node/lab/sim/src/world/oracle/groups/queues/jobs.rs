@@ -52,6 +52,7 @@ struct Job {
     max_deliveries: Option<u64>,
     /// Whether the current entry has stored it. A group sorts it into its lane at the end of that entry.
     is_new: bool,
+    has_started: bool,
     attempts: u64,
     /// Whether the last attempt may have reached no worker, so that it does not count.
     may_be_unsent: bool,

@@ -47,7 +47,7 @@ impl Jobs {
             }
             let job = self.all.entry(offset).or_default();
             (job.states, job.attempts, job.receipt) = (&[Running], attempt, sequence);
-            (job.may_be_unsent, job.due_ms) = (false, 0);
+            (job.may_be_unsent, job.due_ms, job.has_started) = (false, 0, true);
             job.hold = Some(Hold {
                 token: holder.token,
                 since_ms: now_ms,
@@ -109,7 +109,12 @@ impl Jobs {
             return Some("it has ended");
         };
         let is_overtaken = |(earlier, other): (&u64, &Job)| {
-            other.key == job.key && other.is_open() && other.letter.is_none() && !records.may_lack(*earlier)
+            // An urgent job that has started before the order was turned on keeps its lead.
+            let keeps_lead = job.has_started && !other.has_started && job.priority > other.priority;
+            other.key == job.key
+                && other.is_open()
+                && other.letter.is_none()
+                && !(keeps_lead || records.may_lack(*earlier))
         };
         let has_order = self.settings.order == Order::Key && job.key.is_some();
         let attempts = job.attempts + u64::from(!job.may_be_unsent)..=job.attempts + 1;
