@@ -56,7 +56,7 @@ pub fn ClusterPage() -> impl IntoView {
     .into_any()
 }
 
-/// The place of the tour. The server renders it empty, so that nothing moves when the tour arrives.
+/// The container for the tour. The server renders it empty, so that the layout does not shift when the tour loads.
 fn tour(on_tour: Memo<bool>) -> AnyView {
     view! {
         <section class="tour" aria-label="The tour">

@@ -114,14 +114,14 @@ fn unavailable_reason(live: Live) -> Option<String> {
 /// What a conversation knows of the messenger around it.
 #[derive(Clone, Copy)]
 pub struct MessengerContext {
-    /// Tells two seats of one page apart.
+    /// Distinguishes the two seats (one person's view of the messenger) that a page can show.
     pub number: usize,
     pub person: StoredValue<String>,
     pub other: StoredValue<String>,
     pub read_by_other: Memo<u64>,
     /// The offset of the newest message that was on the screen.
     pub seen: RwSignal<u64>,
-    /// The link to the topic in which the two people meet, if the open one is another.
+    /// The link to the topic that the two people normally share, if a different topic is open.
     pub sorted_href: Memo<String>,
 }
 
@@ -288,7 +288,7 @@ fn in_messenger(context: Context) -> String {
     prefixed(&format!("/messages{}", query.unwrap_or_default()))
 }
 
-/// Stands in place of the form where a message would split the history of two people.
+/// Replaces the message form if sending here would split two people's history across two topics.
 fn elsewhere(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
     let href = context.seat.map_or_else(
@@ -312,7 +312,7 @@ fn ConnectionState(context: Context) -> impl IntoView {
         (link, _) => link.state(),
     };
     let why = move || context.stalled.get().filter(|_| context.link.get() == Link::Live);
-    // With a majority, the socket brings whatever that read has missed.
+    // While the cluster has a majority, the socket delivers any messages that the local read missed.
     let local = move || {
         context.consistency.get() == Some(Consistency::Local)
             && !wiber_api::node_state::ClusterSummary::of_nodes(&context.live.nodes()).has_quorum()

@@ -1,4 +1,4 @@
-//! The fault studio: breaks nodes and links on purpose, says beforehand what will happen, and shows what does.
+//! The fault studio: breaks nodes and links on purpose, predicts the effect, and shows what actually happens.
 
 mod arrows;
 mod diagram;

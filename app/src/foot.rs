@@ -8,8 +8,8 @@ use crate::{
     reactive::{derived, memo},
 };
 
-/// The context with which the gateway names its commit. The wasm does not contain the commit, so that it need not be
-/// built again for each one.
+/// The Git commit of the gateway, provided as a context. The wasm does not contain the commit, so that it need not be
+/// rebuilt for each commit.
 #[derive(Clone, Copy)]
 pub struct GatewayCommit(pub &'static str);
 

@@ -107,7 +107,7 @@ impl Groups {
             )
         });
         let live = use_live();
-        // The format only rises, so the board stays as it is while no node reports.
+        // The log format never decreases, so the board keeps the previous value while no node reports a format.
         let has_records = Memo::new(move |before: Option<&bool>| {
             before == Some(&true)
                 || live
@@ -185,7 +185,7 @@ impl Group {
         self.is_queue() && self.all.has_records.get()
     }
 
-    /// Returns the page of a job, or else that of its message.
+    /// Returns the link to a job's page, or to its message's page if the job has none.
     fn job_href(self, offset: u64) -> String {
         let page = if self.has_records() {
             pages::job_at

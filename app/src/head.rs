@@ -16,7 +16,7 @@ use crate::{
     ui::stale::{Cause, StaleBand, to_the_second},
 };
 
-/// Returns the path of the navigation's place to which a page belongs.
+/// Returns the path of the navigation item to which a page belongs.
 fn place_of(path: &str) -> &str {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {
@@ -33,7 +33,7 @@ fn place_of(path: &str) -> &str {
     }
 }
 
-/// Returns the path of the tab to which a place belongs.
+/// Returns the path of the tab that contains the navigation item `place`.
 fn tab_of(place: &str) -> &str {
     match place {
         "/groups" | "/clients" => "/topics",
@@ -43,7 +43,7 @@ fn tab_of(place: &str) -> &str {
     }
 }
 
-/// The tabs, and then the places of the current tab.
+/// Renders the tabs, followed by the navigation items of the current tab.
 fn places(place: Signal<String>) -> Vec<AnyView> {
     let link = move |path: &'static str, name: &'static str, is_tab: bool| {
         let current = derived(move || match place.get() {

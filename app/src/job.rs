@@ -1,7 +1,7 @@
 //! The page of one job: `/queues/:queue/job?id=&serial=`.
 //!
-//! The page asks for the job's outline every second, and for its texts only after a failure or an end. Each part of the page is a
-//! memo, so an update replaces only what has changed. Once it has found a job, the page keeps to it by its serial.
+//! The page requests the job's outline every second, and its texts only after the job fails or ends. Each part of the page
+//! is a memo, so an update replaces only what has changed. Once the page has found a job, it tracks that job by its serial.
 
 mod actions;
 mod attempts;
@@ -52,7 +52,7 @@ pub fn JobPage() -> impl IntoView {
                 _ => old.cloned().unwrap_or_default(),
             },
         );
-    // A new key gives the next job new elements, without the open tracebacks and scroll positions of this one.
+    // A new key creates new elements for the next job, so that open tracebacks and scroll positions do not carry over.
     each_name(memo(move || vec![address.read().href()]), move |_| {
         untrack(|| page(Job::load(address.get())))
     })
@@ -126,7 +126,7 @@ fn lede(job: Job, actions: Actions) -> AnyView {
     .into_any()
 }
 
-/// Tells a fresh copy from its original, which looks much the same.
+/// Points out that the job is a fresh copy, because a copy looks much like its original.
 fn origin(job: Job) -> AnyView {
     let serial = parameter(&use_location().search.get(), "copy_of").parse::<u64>();
     let href = serial

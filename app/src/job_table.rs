@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// A longer table is worded only when its jobs change, because each tick would wake all its cells.
+/// A table with more rows updates its texts only when its jobs change, because each clock tick would recompute all its
+/// cells.
 const TICKING_ROWS: usize = 30;
 const COLUMNS: Columns = &[
     ("job-name", "job"),
@@ -34,7 +35,7 @@ const COLUMNS: Columns = &[
 pub(crate) struct Listed {
     pub queue: String,
     pub job: JobRecord,
-    /// A further line of its details.
+    /// An extra line in the row's details.
     pub remark: Markup,
     /// The content of the last cell.
     pub more: Markup,

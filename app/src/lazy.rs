@@ -42,7 +42,7 @@ macro_rules! parts {
             }
         )+
 
-        /// Downloads the code of the page that the server has rendered. Hydration can then run without a pause, in
+        /// Downloads the code of the page that the server has rendered. Hydration then need not wait for a download, during
         /// which the live view could change.
         pub async fn download_rendered() -> Result<(), SplitLoaderError> {
             match document().get_element_by_id("part").and_then(|part| part.get_attribute("data-name")).as_deref() {

@@ -12,7 +12,7 @@ use leptos::{prelude::*, web_sys::Element};
 
 use crate::reactive::derived;
 
-/// Markup in which no text of users has become a tag or ended an attribute in double quotes.
+/// Safe markup: user text in it is escaped, so that the text cannot form a tag or close a double-quoted attribute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Markup(String);
 
@@ -20,7 +20,7 @@ pub struct Markup(String);
 /// `markup!("<b title=\"{name}\">{}</b>", count + 1; name)`.
 macro_rules! markup {
     ($text:literal $(, $value:expr)* $(,)? $(; $($name:ident),+)?) => {
-        // `concat!` keeps the text from capturing a variable by itself, which would not be escaped.
+        // `concat!` prevents the format string from capturing variables implicitly, which would bypass the escaping.
         $crate::markup::Markup::from_macro(format_args!(
             concat!($text)
             $(, $crate::markup::Inserted(&$value))*
@@ -65,7 +65,7 @@ impl<P: Part> FromIterator<P> for Markup {
     }
 }
 
-/// A value that can stand in markup.
+/// A value that can be inserted into markup.
 pub trait Part {
     fn write(&self, out: &mut Formatter<'_>) -> fmt::Result;
 }

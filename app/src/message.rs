@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// For so many seconds the page asks again, because slow nodes and readers add steps.
+/// The page keeps polling for this many seconds, because slow nodes and readers add steps late.
 const SETTLING_S: u32 = 3;
 
 const NO_SUCH_MESSAGE: [&str; 2] = [
@@ -100,7 +100,8 @@ pub fn MessagePage() -> impl IntoView {
     .into_any()
 }
 
-/// Waits for the message and for its late steps. Gives the newest message its own address, so that the page stays on it.
+/// Polls for the message and its late steps. If the page shows the newest message, puts that message into the URL, so that a
+/// newer one does not replace it.
 fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo<Option<FollowedMessage>>) {
     let (live, replace_query) = (use_live(), use_replace_query());
     let waited_s = StoredValue::new(0);

@@ -59,7 +59,7 @@ pub fn MessagesPage() -> impl IntoView {
     .into_any()
 }
 
-/// One person's messenger, or the question who that is.
+/// Renders a seat: one person's messenger, or the form that asks for the person's name.
 fn seat(side: Side) -> AnyView {
     let content = each_name(memo(move || vec![side.get("as")]), move |person| {
         if !person.is_empty() {

@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// Further names are drawn on request.
+/// The number of job names that are drawn until the user asks for more.
 const FIRST_NAMES: usize = 6;
 /// About two seconds, in which the rest of the page has loaded.
 const SETTLING_FRAMES: u32 = 120;

@@ -42,7 +42,7 @@ pub fn record(name: &str, offset: u64) -> String {
     format!("{}?offset={offset}", topic(name))
 }
 
-/// The board of a group. That of a queue has the queue's address.
+/// The board of a group. For a queue's group, this is the queue's URL.
 pub fn group(topic_name: &str, name: &str) -> String {
     if name == QUEUE_GROUP {
         return queue(topic_name);

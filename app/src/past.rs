@@ -1,7 +1,7 @@
-//! What the components know about the recording that they show, if they show one.
+//! The context that tells components whether they show a recording, and which one.
 //!
-//! In a recording, components render no controls, `rest::load` requests nothing, and no link leads to a page of the real
-//! cluster. That cluster is in another state, or is another cluster.
+//! In a recording, components render no controls, `rest::load` requests nothing, and no link leads to a page of the live
+//! cluster. The live cluster has changed since the recording, or is not the recorded cluster at all.
 
 use leptos::prelude::*;
 
@@ -44,7 +44,7 @@ pub fn event_link(at_ms: i64) -> String {
     }
 }
 
-/// Returns the link to the election of `term`. The story of an election relies on intact rules.
+/// Returns the link to the election of `term`. An election can be explained only if the nodes followed the rules of Raft.
 pub fn election_link(term: u64) -> Option<String> {
     match use_past() {
         Some(past) => past

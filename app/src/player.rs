@@ -34,7 +34,7 @@ pub fn LessonsPage() -> impl IntoView {
     player(Source::Nothing)
 }
 
-/// The whole app where a plain file server has taken the gateway's place. It runs only in the browser.
+/// The whole app when a plain file server serves it instead of the gateway. It runs only in the browser.
 #[component]
 pub fn StaticPlayer() -> impl IntoView {
     provide_meta_context();

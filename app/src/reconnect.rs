@@ -113,8 +113,8 @@ pub async fn open(path: &str) -> Option<gloo_net::websocket::futures::WebSocket>
     None
 }
 
-/// Returns the texts of a WebSocket that was opened with `heartbeat=true`. They end when the socket closes, or when it stays
-/// silent, because a browser does not notice a dead link.
+/// Returns the text frames of a WebSocket that was opened with `heartbeat=true`. The stream ends when the socket closes. It
+/// also ends after a long silence, because a browser does not notice a dead connection.
 #[cfg(feature = "hydrate")]
 pub fn texts(
     socket: gloo_net::websocket::futures::WebSocket,

@@ -72,7 +72,7 @@ pub struct Listing {
 /// Returns the path of the shortest list of topics that contains `topic`. Unlike the route for one topic, a list needs no
 /// majority and causes no messages between the nodes.
 pub fn listing_of(topic: &str) -> String {
-    // A name may have the part `>` anywhere, but a pattern may not.
+    // A topic name may contain `>` as any of its parts, but a pattern may not. Replace such parts with `*`.
     let parts: Vec<_> = topic
         .split('.')
         .map(|part| if part == ">" { "*" } else { part })
@@ -105,7 +105,7 @@ fn successful((status, body): &Answer) -> Result<&str, ApiError> {
 
 #[cfg(feature = "hydrate")]
 async fn request(method: &str, path: &str, headers: &[(String, String)], body: Option<Body>) -> Answer {
-    /// Longer than any wait of the gateway for the cluster.
+    /// Longer than any timeout of the gateway's requests to the cluster.
     const TIMEOUT_MS: u32 = 60_000;
     let attempt = async {
         let builder = gloo_net::http::RequestBuilder::new(&crate::prefix::prefixed(path))

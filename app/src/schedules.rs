@@ -1,4 +1,4 @@
-//! The list of schedules, with the outcomes of their last runs. Those of a queue can be paused and run now.
+//! The list of schedules, with the outcomes of their last runs. The user can pause a queue's schedule or run it immediately.
 
 mod runs;
 
@@ -72,7 +72,8 @@ fn steering(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(Strin
     })
 }
 
-/// Shows the schedules of a `topic`, or of all if that is empty. `queues` has the topics that are known to be queues with records.
+/// Shows the schedules of `topic`. An empty `topic` means all topics. `queues` lists the topics that are known to be queues
+/// with job records.
 pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
     let (live, may_operate, shows_topic) = (use_live(), may(UserRole::Operate), topic.is_empty());
     let (after, operation) = (RwSignal::new(None::<String>), Operation::default());

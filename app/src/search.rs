@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-/// The search rests each time that it has found this many further jobs.
+/// The search pauses each time it has found this many more jobs.
 const PAGE_JOBS: usize = 50;
 /// At this many jobs, the page asks for a more exact text.
 const MAX_JOBS: usize = 200;
@@ -111,7 +111,7 @@ impl Search {
             );
             is_asking.set(true);
             leptos::task::spawn_local(async move {
-                // The page may be gone by then.
+                // The user may leave the page before the answer arrives.
                 match rest::get(&path).await {
                     Ok(step) => drop(later.try_set(Some(add(found, step)))),
                     Err(error) => drop(search.error.try_set(Some(error))),

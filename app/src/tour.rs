@@ -52,7 +52,8 @@ pub fn Tour() -> impl IntoView {
         let (text, words) = scene.get().lesson();
         explained_text(text, words)
     };
-    // One element shows every scene, so that its button keeps the focus. CSS places it below the scene's title.
+    // The same element shows every scene, so that its button keeps the focus. CSS places the element below the scene's
+    // title.
     view! {
         {Scene::ALL.map(|listed| title(listed, scene, progress))}
         <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>
@@ -135,7 +136,8 @@ fn mark_button(step: Memo<AwaitedEvent>) {
         let Some(button) = button_of(&step) else { return };
         // Changing an attribute fails only for an invalid name.
         let _ = button.set_attribute(MARK, "");
-        // From the top, so that the headline stays in view if the window is high enough for both.
+        // Scroll to the top first, so that the headline stays in view if the window is tall enough for both the headline and
+        // the button.
         window().scroll_to_with_x_and_y(0.0, 0.0);
         let options = web_sys::ScrollIntoViewOptions::new();
         options.set_block(web_sys::ScrollLogicalPosition::Nearest);

@@ -24,10 +24,10 @@ use crate::{
     },
 };
 
-/// The number of workers that are shown at once, on their own page and on that of a queue.
+/// The number of workers that are shown at once: on the page `/workers`, and on a queue's page.
 const PAGE_WORKERS: usize = 50;
 const QUEUE_WORKERS: usize = 8;
-/// Further versions are only counted.
+/// Maximum number of listed versions. The rest are only counted.
 const MAX_VERSIONS: usize = 4;
 const NO_WORKER: &str =
     "A worker appears here while it is connected, or while it has a job that it has pulled.";
@@ -131,7 +131,7 @@ fn paged(loaded: Loaded<WorkerList>, find: Memo<String>, size: usize, is_one: Me
             "There are more than this list holds. The page of a queue has its own list.",
         )
     });
-    // The pages form a ring, so that no button disappears under the focus.
+    // Paging wraps around, so that a focused button never disappears.
     let turn = |label: &'static str, is_forward: bool| {
         button(
             "word",
@@ -175,7 +175,8 @@ pub fn WorkersPage() -> impl IntoView {
     });
     let typed = RwSignal::new(parameter(&search.read_untracked(), "find"));
     Effect::new(move |_| typed.set(parameter(&search.read(), "find")));
-    // The old answer stays until that for a new selection has arrived, and so must its headline.
+    // After the selection changes, the old answer is shown until the new answer arrives. The headline must match the shown
+    // answer.
     let title = memo(move || {
         let title = loaded.read(|of| Some(headline(of, &name.read_untracked(), &queue.read_untracked())));
         title.unwrap_or_else(|| "Workers".to_owned())

@@ -104,8 +104,8 @@ pub(crate) async fn serve(
     tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
 }
 
-/// Serves other documents with the rights of the admin port. Tools reach them under the names of services, so names that no
-/// web site can have are accepted, too.
+/// Serves other documents with the rights of the admin port. Tools request them under service names, so host names that no
+/// public web site can have are accepted, too.
 pub(crate) async fn serve_beside(
     listener: Listener,
     gate: Arc<Gate>,

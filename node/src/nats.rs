@@ -47,7 +47,8 @@ use crate::{rare::rare, security::Gate};
 pub(crate) use self::greeting::Info;
 pub use self::pipes::Pipes;
 
-/// The version of `nats-server` that clients are told, and the level of its API. They decide by these which features to use.
+/// The `nats-server` version and API level that are announced to clients. Clients use both to decide which features are
+/// available.
 const VERSION: &str = "2.14.9-wiber";
 
 /// The subscriptions and outboxes of all NATS connections of a node.
@@ -55,7 +56,7 @@ pub(crate) struct Hub {
     router: Mutex<Router>,
     /// Notifies its current waiters when this node may have to deliver for another push consumer.
     subscribed: Notify,
-    /// What each other node has said last.
+    /// The latest presence that each other node has announced.
     presences: watch::Sender<BTreeMap<RaftId, Presence>>,
     directory: watch::Sender<Directory>,
 }

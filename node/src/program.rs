@@ -236,7 +236,7 @@ fn open_folder(
             target.display()
         );
     }
-    // `--prepare` must not wait for other nodes. The start that follows it does.
+    // `--prepare` must not wait for other nodes. The normal start that follows waits for them instead.
     let is_restored = !args.prepare && unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
     let aside = if args.rebuild && !is_restored {
         rebuild::check(&args.data_root, spec, config)?;
@@ -291,7 +291,8 @@ fn machine(args: &Args, access: &Access) -> Machine {
     machine
 }
 
-/// Returns what is doubtful about the addresses on which the node listens. Other programs have its `taken` ports.
+/// Returns warnings about the addresses on which the node listens. `taken` lists the node's ports that other programs
+/// already use.
 fn warnings(file: &ConfigFile, own: &NodeEntry, ports: &Ports, taken: &[u16]) -> Vec<String> {
     let unreachable = unreachable_warning(own, ports, &file.cluster().nodes);
 

@@ -1,6 +1,7 @@
-//! Waits for something rare in a task that is woken often.
+//! Waits for a rare event in a task that is woken often.
 //!
-//! A task polls all its futures at each wake-up. A connection has five that only wait for its end, and most take a lock.
+//! A task polls all its futures at each wake-up. A connection has five futures that only wait for the connection's end, and
+//! polling most of them takes a lock.
 
 use std::{
     pin::pin,
@@ -25,7 +26,7 @@ impl Wake for WakeFlag {
     }
 }
 
-/// Polls `future` only after it has asked for that.
+/// Polls `future` again only after its own waker was called.
 pub(crate) async fn rare<F: Future>(future: F) -> F::Output {
     let (mut future, mut task) = (pin!(future), Waker::noop().clone());
     let bell = Arc::new(WakeFlag {

@@ -31,7 +31,7 @@ pub(crate) struct Reloader {
 }
 
 impl Reloader {
-    /// Follows the files from now on.
+    /// Starts watching the files for changes.
     pub(crate) fn start(started: Settings, broker: Arc<Broker>) -> io::Result<Arc<Self>> {
         let reloader = Arc::new(Self {
             applied: Mutex::new(started.file.clone()),
@@ -101,7 +101,7 @@ impl Reloader {
             file.tls.is_some() == applied.tls.is_some(),
             "{name}: to add or remove `tls`, restart the node"
         );
-        // A file that was cut short must not open the node.
+        // A truncated file must not turn off the node's access control.
         ensure!(
             file.users.is_some() || applied.users.is_none(),
             "{name} has no `users`; to let everybody in, restart the node"

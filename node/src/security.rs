@@ -31,7 +31,8 @@ pub(crate) use self::{
 
 const MIN_TIME_KEY_BYTES: usize = 32;
 
-/// After `time.key` has changed, the former key counts for this long, because the nodes get the file one by one.
+/// After `time.key` has changed, the former key is still accepted for this long, because the nodes get the new file one by
+/// one.
 const FORMER_KEY_TIME: Duration = Duration::from_mins(10);
 
 /// The current [`Rules`] of a node's ports. Clones share them. The default demands nothing.
@@ -125,8 +126,8 @@ struct Rules {
     security: Option<Arc<Security>>,
     /// `None` if every client that may connect has all rights.
     users: Option<users::Users>,
-    /// With users but without TLS, no certificate tells nodes and gateways from strangers. So this machine and these hosts
-    /// need no password.
+    /// With users but without TLS, there are no certificates to distinguish nodes and gateways from other clients. So
+    /// connections from this machine and from the listed hosts need no password.
     machines: Vec<String>,
     /// The user of a NATS client that sends no login.
     guest: Option<Arc<users::Account>>,
@@ -167,7 +168,7 @@ pub(crate) struct Security {
     is_optional: bool,
     trusts_loopback: bool,
     time_key: [u8; 32],
-    /// The key before it, and when that was replaced.
+    /// The previous time key, and when it was replaced.
     former_time_key: Option<([u8; 32], Instant)>,
 }
 

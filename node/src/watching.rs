@@ -1,4 +1,4 @@
-//! The regular tasks that only tell an operator something.
+//! Periodic tasks that only produce information for operators.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ pub(crate) fn start(broker: &Arc<Broker>) {
     });
 }
 
-/// Warns in the status while memory is low, and in the log when that begins.
+/// Shows a warning in the status while memory is low, and logs a warning when memory becomes low.
 async fn watch_memory(broker: Arc<Broker>) {
     while let Ok(memory) = runtime::blocking(Memory::measure).await {
         let warning = memory.filter(|memory| memory.is_low()).map(|memory| {

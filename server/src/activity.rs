@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, VecDeque};
 use wiber_api::activity::{ActivityReport, NodeActivity, SECONDS_KEPT};
 use wiber_protocol::status::{Activity, DurationSum, NodeStatus};
 
-/// The current duration is the median of the means of this many seconds, so one outlier does not change it.
+/// The current duration is the median of this many per-second means, so one outlier does not change it.
 const CURRENT_SECONDS: usize = 3;
-/// Those seconds must lie within this many seconds before the newest operation.
+/// The current duration uses only means from this many seconds before the newest operation.
 const CURRENT_SPAN_S: i64 = 5;
-/// There is no current duration if the newest operation is older.
+/// There is no current duration if the newest operation is older than this.
 const CURRENT_AGE_S: i64 = 30;
 /// A disk is slow if its flushes take this long, and [`SLOW_FACTOR`] times as long as those of the fastest disk.
 const SLOW_US: u32 = 20_000;
 const SLOW_FACTOR: u32 = 5;
-/// Replaces [`SLOW_US`] while fewer than [`CURRENT_SECONDS`] had flushes.
+/// Used instead of [`SLOW_US`] while fewer than [`CURRENT_SECONDS`] seconds had flushes.
 const SLOW_AT_ONCE_US: u32 = 40_000;
 /// A disk whose flushes keep taking this long is slow, whatever the other disks do.
 const SLOW_ALONE_US: u32 = 100_000;

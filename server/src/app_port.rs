@@ -52,7 +52,8 @@ use crate::{
     ws::Sockets,
 };
 
-/// Beyond this many sockets without a token, the address with the most of them loses its oldest one.
+/// Maximum number of sockets that have not sent a token. At this limit, the address with the most such sockets loses its
+/// oldest one.
 const MAX_STRANGERS: usize = 2_048;
 
 #[derive(Debug, clap::Args)]
@@ -117,11 +118,11 @@ pub(crate) struct GatewayParts {
     pub client: Client,
     pub messages: Messages,
     pub cluster: Cluster,
-    /// These are the port's own, so that users take neither connections nor memory from the backend.
+    /// The port has its own connection limits, so that users take neither connections nor memory from the backend.
     pub connections: Arc<Connections>,
     pub sockets: Sockets,
     pub tls: Option<Https>,
-    /// That of the other sockets.
+    /// The ping interval of the gateway's other WebSockets.
     pub ping_interval: Duration,
     pub closing: CancellationToken,
 }
@@ -171,7 +172,8 @@ impl AppPort {
                 store: Store::new(parts.messages, parts.client, people, parts.cluster),
                 roster: Roster::new(self.limits, figures.clone()).into(),
                 strangers: Pending::new(max_sockets.div_ceil(4).min(MAX_STRANGERS)),
-                // This makes Centrifugo's 25 s, which wakes a phone less often.
+                // With the default interval, this gives 25 s, as in Centrifugo. The longer interval wakes a phone less
+                // often.
                 ping_s: (parts.ping_interval * 5 / 3)
                     .as_secs()
                     .try_into()

@@ -5,16 +5,16 @@
 /// others.
 const RESERVED: usize = 128;
 const MAX_WAITING: usize = 100_000;
-/// With fewer places for waiting clients, the gateway warns.
+/// The gateway logs a warning if it has room for fewer waiting clients than this.
 const FEW_WAITING: usize = 3_000;
 const MAX_REQUESTS: usize = 1_024;
 const MAX_DIRECT: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
-    /// Connections that stay, such as event streams, WebSockets and waiting pulls.
+    /// The limit of long-lived connections, such as event streams, WebSockets and waiting pulls.
     pub waiting: usize,
-    /// Further connections, which waiting clients cannot take.
+    /// The additional connections that are reserved for ordinary requests. Waiting clients cannot use them.
     pub requests: usize,
     /// Connections to nodes that serve one waiting client each. The other clients share a connection.
     pub direct: usize,

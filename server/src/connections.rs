@@ -36,17 +36,18 @@ use crate::connection_limits::ConnectionLimits;
 
 /// The pause between two searches for clients that do not read.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// An idle connection gives way to a new one only after this time, so that its client can send a request.
+/// An idle connection is closed in favour of a new one only after this time, so that its client has time to send a request.
 const IDLE_GRACE: Duration = Duration::from_millis(100);
-/// How long a new connection waits for the place of an idle one.
+/// How long a new connection waits to replace an idle connection.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many clients that are behind read a page of the log at once. The others wait, so that a crowd does not hold up requests.
+/// Maximum number of lagging clients that read a page of the log at the same time. The others wait, so that they do not
+/// delay requests.
 const MAX_CATCHING_UP: usize = 16;
 
 /// All connections of the gateway's port.
 pub(crate) struct Connections {
     pub(crate) limits: ConnectionLimits,
-    /// A client that takes nothing of its output for this long loses its connection.
+    /// A client that reads none of its output for this long loses its connection.
     pub(crate) send_timeout: Duration,
     /// `limits.max_message` in the gateway's own file.
     pub(crate) max_message_bytes: usize,
@@ -63,7 +64,8 @@ pub(crate) struct Connections {
     evicted: AtomicU64,
 }
 
-/// A file descriptor beside those of the clients. It takes the place of a waiting client until it is dropped.
+/// The permission for a file descriptor that is not a client's connection. It counts as one waiting client until it is
+/// dropped.
 pub(crate) type Descriptor = [OwnedSemaphorePermit; 2];
 
 impl Connections {

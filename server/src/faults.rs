@@ -86,7 +86,7 @@ impl Faults {
                 .filter(|fault| step_of(fault) == step)
                 .map(|fault| self.set(fault))
                 .collect();
-            // An admin port takes few connections.
+            // Limit the concurrent requests, because an admin port accepts only a few connections.
             let results: Vec<_> = futures_util::stream::iter(requests).buffered(16).collect().await;
             errors.extend(results.into_iter().filter_map(Result::err));
         }

@@ -40,8 +40,8 @@ use self::{
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// So many readers of one key have a subscription of their own if their topic has no feed. The node then leaves out the other
-/// keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's feed.
+/// Maximum number of single-key readers that get their own subscription when their topic has no feed. The node then filters
+/// out the other keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's feed.
 const MAX_LONE_KEYS: usize = 64;
 
 /// The topic or pattern of a feed, and its pattern of keys.
@@ -124,7 +124,7 @@ impl Feeds {
         Some(subscribed)
     }
 
-    /// Returns the feed of a topic, or `None` if `end` is that of an earlier topic of this name.
+    /// Returns the feed of a topic, or `None` if `end` belongs to an earlier topic with the same name.
     fn of_topic(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<Subscribed>> {
         loop {
             let subscribed = self.find_or((topic.clone(), None), || {
@@ -151,7 +151,7 @@ impl Feeds {
         }
     }
 
-    /// Returns the feed of a pattern. A new one goes on from `position`, up to which `node` has served a reader.
+    /// Returns the feed of a pattern. A new feed starts at `position`, which a reader has already reached on `node`.
     fn of_pattern(
         self: &Arc<Self>,
         name: Name,
@@ -227,7 +227,7 @@ async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, 
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
                 feed.note_deletion();
             }
-            // What was deleted depends on a reader's position, so each one asks for itself.
+            // Which records were lost depends on a reader's position, so each reader asks the node itself.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
                 return feed.end(Ending::of(subscription.restart()));
             }

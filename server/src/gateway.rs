@@ -209,8 +209,8 @@ impl Gateway {
         self.access.reach.local_url(self.address)
     }
 
-    /// Returns the connections of the gateway's own port, and those of the port for users, which gets three quarters of the
-    /// file descriptors.
+    /// Returns the `Connections` of the gateway's own port and of the port for users. The port for users gets three quarters
+    /// of the file descriptors.
     fn connections(&self, closing: &CancellationToken) -> (Arc<Connections>, Option<Arc<Connections>>) {
         if let Some(warning) = ConnectionLimits::new(self.open_files).warning(self.open_files) {
             tracing::warn!("{warning}");
@@ -233,8 +233,9 @@ impl Gateway {
         )
     }
 
-    /// Serves until `closing` is cancelled, then shuts down and returns. With `start_nodes`, also starts the nodes of this
-    /// machine and sends the result there. Cancels `closing` itself if it is [locked out](node_login::await_lockout).
+    /// Serves until `closing` is cancelled, then shuts down and returns. If `start_nodes` is given, also starts the nodes of
+    /// this machine and sends the result to that channel. Cancels `closing` itself if the gateway is [locked
+    /// out](node_login::await_lockout).
     pub(crate) async fn run(
         self,
         closing: CancellationToken,

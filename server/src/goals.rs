@@ -58,7 +58,7 @@ impl Goals {
         }
     }
 
-    /// Begins a scene, unless another one plays or the cluster cannot afford it.
+    /// Begins a scene, unless another scene is playing or the scene is unsafe for this cluster.
     pub(crate) fn begin(&self, request: &SceneRequest) -> Result<(), ServiceError> {
         let turn = self.turn.clone().try_acquire_owned();
         let turn =
@@ -111,8 +111,8 @@ impl Goals {
                 node.id
             )));
         }
-        // Creating a topic would switch the format, and so end the way back to an older release. A new cluster
-        // switches by itself.
+        // Creating a topic would raise the log format, which would make a downgrade to an older release impossible. A new
+        // cluster raises its format by itself.
         let mut statuses = nodes.iter().filter_map(|node| node.live_status());
         if statuses.any(|status| status.record_count > 0 && status.log_format < Some(2)) {
             return Err(ServiceError::WrongState(

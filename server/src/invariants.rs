@@ -24,7 +24,7 @@ use wiber_protocol::{
 /// The number of checks that a report has passed, or the contradiction in it.
 type Outcome = Result<u64, Violation>;
 
-/// The checks on all nodes, which it knows by their position in the view.
+/// Checks the invariants on all nodes. A node is identified by its position in the view.
 #[derive(Default)]
 pub(crate) struct Checker {
     nodes: BTreeMap<usize, Reporter>,
@@ -49,7 +49,7 @@ struct Ledger {
 }
 
 impl Checker {
-    /// Checks a status. Returns a sentence for each invariant that it is the first to violate.
+    /// Checks a status. Returns a sentence for each invariant that is now violated for the first time.
     pub(crate) fn status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) -> Vec<String> {
         // A node that has not opened its log reports zeros.
         let Some(cluster) = status.cluster_id.filter(|_| !status.members.is_empty()) else {
@@ -62,7 +62,7 @@ impl Checker {
             .remove(&node)
             .filter(|known| identity(&known.newest) == identity(status));
         let reports = known.as_ref().map_or(0, |known| known.reports);
-        // A node makes the first report of a stream in another task, so the second one can be older.
+        // A node builds the first report of a stream in a separate task, so the second report can be older than the first.
         let before = known.as_ref().map(|known| &known.newest).filter(|_| reports > 1);
         let mut others = self.nodes.values().map(|other| &other.newest);
         let agreement = others.try_for_each(|other| progress::same_offsets(other, status));

@@ -1,6 +1,6 @@
 //! `wiber-gateway`: the gateway of a Wiber cluster, with its web page.
 
-/// Unlike the allocator of glibc, it keeps no peak for each thread.
+/// Unlike the allocator of glibc, mimalloc does not hold on to each thread's peak memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -77,7 +77,8 @@ impl Messages {
         }
     }
 
-    /// Returns a clone whose records count towards the connection of the client that gets them.
+    /// Returns a clone whose records count towards the memory budget of `connection`, the connection of the receiving
+    /// client.
     pub(crate) fn metered(&self, connection: Arc<Connection>) -> Self {
         Self {
             client: self.client.metered(connection.clone()),
@@ -91,7 +92,7 @@ impl Messages {
         Reader::new(self.feeds.clone(), self.connection.clone(), subscribe)
     }
 
-    /// Returns the end of a topic. Calls at the same time share one question to a majority.
+    /// Returns the end of a topic. Concurrent calls share one request to a majority.
     pub(crate) async fn topic_end(&self, topic: &str) -> Result<TopicEnd, EndError> {
         self.feeds.tails.end_of(topic).await
     }
@@ -169,8 +170,8 @@ impl Messages {
         })
     }
 
-    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`]. A node answers strong reads
-    /// one after the other, so a crowd of sockets must get by with the shared question for the end.
+    /// Returns the offset at which a socket of a conversation starts; see [`first_offset`]. A node answers strong reads one
+    /// after the other, so concurrent sockets share one request for the topic's end.
     pub(crate) async fn first_followed(&self, convo: &str, from: Option<u64>) -> Result<u64, ServiceError> {
         self.check_any_node_runs()?;
         match (self.topic_end(convo).await, from) {

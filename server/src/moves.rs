@@ -37,7 +37,7 @@ impl Moves {
     /// Runs until it is dropped. `listed` has the nodes with which the gateway has started.
     pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
         let (configured, mut content) = (listed.len(), Vec::new());
-        // The address of each voter by cluster and name, and the changed ones by name.
+        // `stored` has the address of each voter, by cluster and name. `announced` has the changed addresses, by name.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
             sleep(PAUSE).await;
@@ -78,7 +78,8 @@ impl Moves {
         }
     }
 
-    /// Returns whether the node at this address has the right name, and is in the cluster of the running members, if there are any.
+    /// Returns whether the node at this address has the right name. If any members are running, the node must also belong to
+    /// their cluster.
     async fn answers(&self, spec: &NodeSpec) -> bool {
         let answer = admin::fetch(spec, admin::get("/status"), TIMEOUT).await;
         let status = answer
@@ -103,8 +104,8 @@ fn read_changed(path: &Path, before: &[u8]) -> Option<(Vec<u8>, Vec<NodeSpec>)> 
     Some((content, as_seen_here(&file).nodes))
 }
 
-/// Returns the cluster as this machine sees it. Nodes of this machine are reached at their own address, because the one
-/// that they have for other machines may not work here.
+/// Returns the cluster as this machine sees it. Nodes of this machine are reached at their local address, because the
+/// address that other machines use may not work here.
 pub(crate) fn as_seen_here(file: &ConfigFile) -> ClusterConfig {
     let mut config = file.cluster();
     for (node, entry) in config.nodes.iter_mut().zip(&file.nodes) {

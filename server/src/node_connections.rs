@@ -1,8 +1,8 @@
 //! Opens the client library's connections to the nodes.
 //!
-//! Each subscription, member and waiting pull needs a connection. The first ones get their own, which is fastest. All
-//! others get a [channel](wiber_net::channels) of one connection to the node, and so cost no file descriptor. A node that
-//! is too old for channels gets further connections, each in the place of a waiting client.
+//! Each subscription, member and waiting pull needs a connection. The first ones get their own TCP connection, which is
+//! fastest. All others get a [channel](wiber_net::channels) of one shared connection to the node, and so cost no file
+//! descriptor. If a node is too old for channels, further TCP connections are opened, and each counts as one waiting client.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +30,7 @@ use wiber_protocol::config::ClusterConfig;
 
 use crate::connections::Connections;
 
-/// A failure to connect also answers the readers that follow within this time.
+/// A failure to connect is cached for this long, and returned to the next readers too.
 const FAILURE_LIFETIME: Duration = Duration::from_millis(100);
 /// A node without channels is asked again after this time, because it may have been upgraded.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
@@ -118,7 +118,8 @@ impl NodeConnections {
             if let Some(known) = shared.channel() {
                 return known;
             }
-            // The task outlives the timeout of its reader. In a crowd, no single reader might have enough time left.
+            // Connect in a task that outlives the reader's timeout. Among many waiting readers, none might have enough time
+            // left to finish connecting.
             let (connector, node) = (self.connector.clone(), node.clone());
             let opening = tokio::spawn(async move {
                 let opened = timeout(OPEN_TIMEOUT, open_shared(&connector, &node)).await;

@@ -1,8 +1,9 @@
-//! What only the gateway can notice: its own certificates expire, or another cluster has replaced the one that it knew.
+//! Warns about two problems that only the gateway can notice: its own certificates expire, or a new cluster has replaced the
+//! known one.
 //!
 //! Nodes whose folders are all empty cannot know of an earlier cluster. So the gateway remembers the cluster's id in two
-//! files: in its data root, and beside `cluster.yaml`, which survives a missing volume and a wrong `--data-root`. Either
-//! folder may be read-only.
+//! files: one in its data root, and one beside `cluster.yaml`. The second file survives a missing volume and a wrong
+//! `--data-root`. Either folder may be read-only.
 
 use std::{
     fs,
@@ -19,7 +20,7 @@ use wiber_protocol::ids::ClusterId;
 
 use crate::reach::Https;
 
-/// For this long, a replaced cluster needs attention.
+/// How long the warning about a replaced cluster is shown.
 const REPLACED_TIME: Duration = Duration::from_hours(24);
 
 pub(crate) struct Notices {
@@ -55,7 +56,7 @@ impl Notices {
         );
     }
 
-    /// Returns when the certificates of HTTPS expire, and those of the nodes' CA.
+    /// Returns the expiries of the HTTPS certificates and of the nodes' CA.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let own = self.https.iter().flat_map(Https::expiries);
         own.chain(wiber_net::login::connector().ca_expiry()).collect()
@@ -65,7 +66,7 @@ impl Notices {
         expiry::warnings(&self.expiries(), "the gateway")
     }
 
-    /// Returns the warnings that hold now. The way out follows the first `;`.
+    /// Returns the current warnings. In each warning, the text after the first `;` says how to fix the problem.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let replaced = self.replaced.lock().clone();
         let recent = replaced.filter(|(at, _)| at.elapsed() < REPLACED_TIME);

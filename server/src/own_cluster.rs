@@ -1,5 +1,5 @@
-//! Keeps the gateway's requests to admin ports away from nodes of another cluster. The rule is that of [`Census`], which
-//! the client library applies to messages by itself.
+//! Prevents the gateway from sending admin requests to nodes of another cluster. It uses the rule of [`Census`], which the
+//! client library already applies to messages.
 
 use wiber_api::{
     service::ServiceError,
@@ -16,7 +16,7 @@ impl OwnCluster {
         Self(Census::of_statuses(&answers))
     }
 
-    /// Returns an error if `node` reports another cluster than that of the gateway.
+    /// Returns an error if `node` reports a different cluster from the gateway's.
     pub(crate) fn check(&self, node: &NodeSpec) -> Result<(), ServiceError> {
         let checked = self
             .0

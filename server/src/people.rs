@@ -1,5 +1,6 @@
-//! What the gateways of a cluster know together about an application's users: the news of their conversations, who was removed,
-//! and who is present or typing. The number of connections to the nodes does not depend on the number of users.
+//! The state about an application's users that all gateways of a cluster share: the changes (*news*) of their conversations,
+//! who was removed, and who is present or typing. The number of connections to the nodes does not depend on the number of
+//! users.
 
 mod presence;
 
@@ -21,7 +22,7 @@ use wiber_protocol::{
 pub(crate) use self::presence::Who;
 use self::presence::{BEAT, NoticeKind, Presence};
 
-/// News and presence gather for this long, so a busy gateway makes at most 50 rounds of each a second.
+/// News and presence changes are batched for this long, so a busy gateway handles at most 50 batches of each per second.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of frames in a round, which is 6 MB a second. Further changes of presence wait.
 const FRAMES_PER_ROUND: usize = 4;
@@ -29,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a user waits for the first contact between this gateway and the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Something that the sockets of this gateway may have to learn.
+/// An event that may have to be sent to the sockets of this gateway.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     /// A conversation of `user` has changed.
@@ -112,7 +113,7 @@ impl Drop for PresenceGuard {
 type Sink = Arc<dyn Fn(Event<'_>) + Send + Sync>;
 
 impl People {
-    /// Starts the tasks. Only they call `sink`, and they hold no lock meanwhile. It must not block.
+    /// Starts the tasks. Only these tasks call `sink`, and they hold no lock during the call. `sink` must not block.
     pub(crate) fn start(client: Client, sink: impl Fn(Event<'_>) + Send + Sync + 'static) -> Self {
         let shared = Arc::new(Shared {
             client,
@@ -225,7 +226,7 @@ impl Shared {
             sink(Event::NewsLost);
         }
         for news in &page.news {
-            // Only the sorted spelling of a conversation gives its people any right.
+            // The two people have rights in a conversation only if its topic lists their names in sorted order.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
                     sink(Event::News { user, news });

@@ -31,9 +31,10 @@ const GROUP: &str = "shipping";
 const MARK: &str = "sample traffic";
 const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
-/// This many orders are there at once.
+/// The number of orders that are published right at the start.
 const EARLY_ORDERS: usize = 30;
-/// The busy customer has this many stores, and sends so many orders at once every tenth second. The quiet one orders every other second.
+/// The busy customer's number of stores. This customer sends `BURST` orders at once every ten seconds. The quiet customer
+/// orders every two seconds.
 const STORES: usize = 8;
 const BURST: usize = 24;
 const SHIPPING_TIME: Duration = Duration::from_millis(500);
@@ -42,9 +43,9 @@ const SOLD_OUT: &str = "lamp";
 
 pub(crate) struct Sample {
     closing: CancellationToken,
-    /// Stops the traffic, and is cancelled if that fails.
+    /// Cancelling this token stops the traffic. It is also cancelled if the traffic fails.
     stop: Mutex<Option<CancellationToken>>,
-    /// Taken by a removal, and by the traffic from its start to its end.
+    /// A lock that is held during a removal, and for as long as the traffic runs.
     turn: Arc<tokio::sync::Semaphore>,
     is_shipped: Arc<AtomicBool>,
 }
@@ -68,7 +69,7 @@ impl Sample {
         self.is_running().then(|| self.is_shipped.load(Ordering::Relaxed))
     }
 
-    /// Asks no majority.
+    /// Returns whether the sample's topics exist. Needs no majority.
     pub(crate) async fn exists(client: &Client) -> anyhow::Result<bool> {
         let listed = client.topics_page_detailed(Some(ORDERS), None, 1).await?;
         Ok(listed.first().is_some_and(is_marked))

@@ -165,7 +165,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether a gateway has started one of the nodes, so that this one would stop or restart it.
+    /// Returns whether any node was started by a gateway. This gateway would stop or restart such a node.
     pub(crate) fn has_own_nodes(&self) -> bool {
         self.slots().iter().any(|(_, slot)| {
             let current = slot.current.lock();
@@ -356,7 +356,7 @@ impl Supervisor {
             }
         };
         self.inner.cluster.record_action(index, &action);
-        // A node ends with 0 only if somebody has told it to.
+        // A node exits with status 0 only if it was asked to stop.
         if ended.by_gateway && !expected && !matches!(exit, process::Exit::Status(status) if status.success())
         {
             self.restart_later(index);

@@ -1,5 +1,6 @@
-//! Keeps an hour of rates and lags, from the leader's status. That names the topics that were written last, and the groups with
-//! the most lag. Also keeps an hour of the progress of the groups that are worst off, busiest or looked at.
+//! Keeps an hour of rates and lags from the leader's status. The status lists the most recently written topics, and the
+//! groups with the most lag. Also keeps an hour of progress for the groups that have the worst problems, are busiest, or are
+//! being viewed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,15 +20,16 @@ use crate::{cluster::Cluster, reports::ask};
 
 const STEP_MS: u64 = 5_000;
 const STEPS: u64 = 720;
-/// Rates and lags of this many names are kept. Beyond that, those go that no status has had for the longest time.
+/// Maximum number of names whose rates and lags are kept. At the limit, the names that have been missing from the statuses
+/// longest are dropped.
 const MAX_NAMES: usize = 512;
-/// The progress of this many groups is kept. A further one displaces the one that was noted longest ago.
+/// Maximum number of groups whose progress is kept. At the limit, a new group replaces the least recently updated one.
 const CHARTED_GROUPS: usize = 256;
 
-/// The figures of [`Charts`], in their order. One that is not known is not a number.
+/// The values of [`Charts`], in the order of its fields. An unknown value is NaN.
 type Figures = [f32; 5];
 
-/// A topic and a group. Without a group, it stands for the topic's rate, and without both for that of the cluster.
+/// `(topic, group)`. An empty group means the topic's rate. If both are empty, the name means the whole cluster's rate.
 type Name = (String, String);
 
 #[derive(Clone, Default)]
@@ -124,7 +126,7 @@ fn values(status: &NodeStatus) -> impl Iterator<Item = (Name, u64)> {
         .chain([(Name::default(), status.record_count)])
 }
 
-/// Removes the samples that are an hour old at `step`, and all but the `most` series that have got one last.
+/// Removes the samples that are an hour old at `step`. Keeps only the `most` series that were updated last.
 fn forget<T>(all: &mut BTreeMap<Name, VecDeque<(u64, T)>>, step: u64, most: usize) {
     all.retain(|_, samples| {
         samples.pop_front_if(|(old, _)| *old + STEPS <= step);

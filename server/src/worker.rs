@@ -40,7 +40,7 @@ pub(crate) fn value(
             ));
         }
     };
-    // Without a type, an empty result would say that there is none.
+    // An empty result needs a content type. Otherwise it would mean that the job has no result.
     let content_type = content_type.or_else(|| body.is_empty().then(|| usual_type.to_owned()));
     Ok(Some(
         content_type

@@ -59,7 +59,7 @@ pub(crate) const EVENTS_PATH: &str = "/api/events/{pattern}";
 
 /// Maximum size of a message from a browser. A larger message closes the connection.
 const MAX_INCOMING_BYTES: usize = 16 << 10;
-/// The same for a member of a group, whose acknowledgement can carry results.
+/// Maximum size of a message from a member of a group. It is larger, because an acknowledgement can carry results.
 const MAX_MEMBER_BYTES: usize = 256 << 10;
 
 /// How long a shutdown waits for the sockets.

@@ -10,7 +10,7 @@ use crate::{
     ui::glossary::{Word, explained},
 };
 
-/// The words in an event that explain themselves.
+/// The technical terms in an event's text for which the page offers an explanation.
 const TERMS_OF_ART: [(&str, Word); 2] = [("φ", Word::Phi), ("Lamport", Word::Lamport)];
 
 /// A line of the list.
@@ -49,7 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns `wanted` with only one of the lines that are not `drawn` yet. If no line stays, returns all of them.
+/// Returns `wanted` with at most one new line, meaning a line that is not in `drawn`. If the two lists have no line in
+/// common, returns all of `wanted`.
 fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;

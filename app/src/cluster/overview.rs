@@ -93,7 +93,7 @@ fn invitation() -> AnyView {
     .into_any()
 }
 
-/// A disk that lasts longer than this gets no forecast.
+/// The page shows no forecast for a disk that takes longer than this to fill up.
 const FORECAST_S: u64 = 86_400;
 
 /// One line with the disk that fills first, and the addresses for NATS clients.

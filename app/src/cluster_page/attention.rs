@@ -1,4 +1,5 @@
-//! The lines below the headline: the state of the queues, and what needs a person or what to do with an empty cluster.
+//! The lines below the headline: the state of the queues and the problems that need attention. An empty cluster shows first
+//! steps instead.
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
@@ -23,7 +24,7 @@ use crate::{
 };
 
 const SHOWN_ITEMS: usize = 3;
-/// Younger figures are shown without their age.
+/// The page shows the age of the numbers only once they are this old.
 const TOLD_AGE_MS: u64 = 10_000;
 
 fn items(attention: &Attention) -> Markup {

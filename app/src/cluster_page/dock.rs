@@ -1,11 +1,12 @@
-//! A place on the Cluster page for a part of another page. The part exists only while the place is near the viewport, so
-//! it costs no download, socket or repaint while the user looks elsewhere.
+//! A dock is a container on the Cluster page that embeds a part of another page. The part exists only while the dock is near
+//! the viewport, so it costs no download, socket or repaint while the user looks elsewhere.
 
 use leptos::{html::Div, prelude::*};
 
 use crate::{prefix::prefixed, reactive::memo};
 
-/// Renders the place, with a link to the page `/<page>`. `part` gets a signal that tells whether the place is near.
+/// Renders the dock, with a link to the page `/<page>`. `part` gets a signal that is true while the dock is near the
+/// viewport.
 pub(super) fn dock(page: &'static str, part: fn(Memo<bool>) -> AnyView) -> AnyView {
     let place = NodeRef::<Div>::new();
     let is_near = RwSignal::new(false);
@@ -44,7 +45,7 @@ mod observer {
                     .unchecked_into::<IntersectionObserverEntry>()
                     .is_intersecting();
                 if !near {
-                    // The empty place keeps its height. Setting a custom property cannot fail.
+                    // The dock keeps its height while it is empty. Setting a custom property cannot fail.
                     let _ = place
                         .style()
                         .set_property("--dock", &format!("{}px", place.offset_height()));

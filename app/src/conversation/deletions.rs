@@ -8,7 +8,7 @@ use wiber_api::words::encoded;
 use super::{Context, state::Transcript};
 use crate::{reactive::memo, rest};
 
-/// The wait between a change of the cluster's log and the look at the topic, in milliseconds.
+/// The delay between a change of the cluster's log and the check for deleted messages, in milliseconds.
 const LOOK_AFTER_MS: u32 = 2_000;
 
 #[derive(Deserialize)]
@@ -35,7 +35,7 @@ struct Listed {
     records: u64,
 }
 
-/// Looks at the start of the topic after the cluster's log has grown.
+/// Checks the topic's start offset whenever the cluster's log has grown.
 pub(super) fn watch(context: Context) {
     let live = context.live;
     let committed = memo(move || live.commit_index());
@@ -56,7 +56,7 @@ pub(super) fn watch(context: Context) {
     });
 }
 
-/// Drops the messages before the topic's start. After a failed request, the next change of the log causes another look.
+/// Drops the messages before the topic's start. If the request fails, the next change of the log triggers another check.
 async fn look(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;

@@ -5,7 +5,8 @@ use leptos::prelude::*;
 
 use super::{Context, delivery::Unconfirmed, state::Transcript};
 
-/// The prefix of the key in the session storage. The id of the conversation follows it, and the person of its seat.
+/// The prefix of the key in the session storage. The rest of the key is the conversation's id and, in the messenger, the
+/// person's name.
 const KEY: &str = "wiber outbox ";
 
 /// Restores the unconfirmed messages from the session storage, and saves them there whenever they change. Returns true
@@ -30,7 +31,8 @@ fn persist_draft(draft: RwSignal<String>, key: String) {
     Effect::new(move |_| put(&key, &draft.read()));
 }
 
-/// Makes the browser ask before it leaves the page while any outbox has a message. The storage ends with the tab.
+/// Makes the browser ask for confirmation before leaving the page while any outbox has a message. Closing the tab deletes
+/// the session storage.
 fn warn_before_closing() {
     static LISTENING: std::sync::Once = std::sync::Once::new();
     LISTENING.call_once(|| {

@@ -213,7 +213,7 @@ fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView 
     let at_ms = seconds_to_ms(view.timestamp);
     let is_from = |name: StoredValue<String>| sender == Some(&name.read_value());
     let own_seat = seat.filter(|seat| is_from(seat.person));
-    // In a seat, the side of a message tells which of the two people wrote it.
+    // In the messenger, a message's alignment (left or right) shows which of the two people wrote it.
     let is_plain = own_seat.is_some() || seat.is_some_and(|seat| is_from(seat.other));
     let (offset, href) = (view.offset, pages::message(convo, view.offset));
     let rel = relation(&href);

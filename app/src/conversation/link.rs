@@ -161,7 +161,7 @@ async fn ensure_history(context: Context) -> HistoryState {
 /// Handles the frames in batches, so that a busy topic does not repaint the list for every message.
 async fn read_frames(socket: WebSocket, context: Context, origin: Origin, backoff: &mut Backoff) -> NextStep {
     const MAX_BATCH: usize = 4_096;
-    /// The pause after a batch, by its size, in milliseconds. A full batch is followed by the next one at once.
+    /// Returns the pause after a batch of `frames` frames, in milliseconds. There is no pause after a full batch.
     fn pause_ms(frames: usize) -> u32 {
         match frames {
             MAX_BATCH => 0,
@@ -277,8 +277,8 @@ fn send_all(context: Context) {
     });
 }
 
-/// Goes on sending the saved outbox of a conversation that the user has left. A refused message stays there, so that the user
-/// finds it with its reason on returning.
+/// Keeps sending the saved outbox of a conversation that the user has left. A refused message stays in the outbox, so that
+/// the user sees the message and the reason on returning.
 async fn send_kept(key: &str, convo: &str) {
     let mut stored = String::new();
     let mut backoff = Backoff::default();
@@ -302,7 +302,7 @@ async fn send_kept(key: &str, convo: &str) {
 
 async fn send(message: Outgoing, convo: &str, context: Context) {
     let id = message.message_id;
-    // A seat marks whatever it shows.
+    // The messenger already marks every message that it shows as read.
     let answer = attempt(convo, &id, message.sender, message.text, context.seat.is_none()).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.acknowledged(&id, &status, now_us()),

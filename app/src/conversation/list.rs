@@ -34,7 +34,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
         let Some(list) = list.get_untracked() else { return };
         let (top, has_risen) = (list.scroll_top(), list.scroll_top() < last_top.get_value());
         last_top.set_value(top);
-        // New lines move the end away, too. Only scrolling up means that the user has left it.
+        // New lines also increase the distance to the end of the list, so only scrolling up counts as leaving the end.
         let is_near = list.scroll_height() - top - list.client_height() <= END_REACH_PX;
         if (is_near || has_risen) && is_near != is_at_end.get_untracked() {
             is_at_end.set(is_near);
@@ -80,8 +80,8 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     .into_any()
 }
 
-/// Scrolls to the end when a line is added, unless the user has scrolled back and written nothing since. Tells the seat what
-/// its person has seen.
+/// Scrolls to the end when a line is added, unless the user has scrolled back and written nothing since. Also tells the
+/// messenger which messages the user has seen.
 fn follow_newest(
     context: Context,
     list: NodeRef<html::Div>,
@@ -137,7 +137,7 @@ fn ends_in_sight(_: &leptos::web_sys::Element) -> bool {
     false
 }
 
-/// The loading of the messages before the first shown one.
+/// The state of loading messages that are older than the first shown message.
 #[derive(Clone, Copy)]
 struct EarlierMessages {
     context: Context,

@@ -168,7 +168,8 @@ impl Transcript {
         self.first_offset().filter(|first| *first > self.start.max(1))
     }
 
-    /// Adds the messages that were read below the offset `before`, unless the transcript begins elsewhere by now.
+    /// Adds the messages that were read below the offset `before`. Does nothing if the transcript no longer begins at
+    /// `before`.
     pub fn prepend(&mut self, before: u64, messages: Vec<MessageView>) {
         self.earlier += messages.len();
         if messages.is_empty() {
@@ -188,7 +189,7 @@ impl Transcript {
         self.retain(&|stored| stored >= offset);
     }
 
-    /// Keeps only the messages whose offset `is_stored`.
+    /// Keeps only the messages for whose offset `is_stored` returns true.
     pub fn retain(&mut self, is_stored: &dyn Fn(u64) -> bool) {
         self.stored.retain(|stored| is_stored(stored.view.offset));
         self.by_id.retain(|_, offset| is_stored(*offset));

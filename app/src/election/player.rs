@@ -24,7 +24,7 @@ pub(super) struct Player {
     story: Memo<ElectionStory>,
     /// The index of the step that is shown.
     pub(super) current: Memo<usize>,
-    /// For how long that step stays. `None` unless the replay plays.
+    /// How long the current step is shown. `None` unless the replay is playing.
     pub(super) dwell_ms: Memo<Option<u64>>,
     is_playing: RwSignal<bool>,
     /// The link to this election, without a step.
@@ -69,7 +69,7 @@ impl Player {
             });
             match timer {
                 Some(timer) => on_cleanup(move || timer.clear()),
-                // The last step and a hidden tab end the replay.
+                // The replay stops at the last step, or when the tab is hidden.
                 None if before == Some(true) => is_playing.set(false),
                 None => {}
             }

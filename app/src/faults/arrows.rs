@@ -12,7 +12,8 @@ pub(super) const WIDTH: f64 = 420.0;
 pub(super) const HEIGHT: f64 = 330.0;
 /// The distance between the centre of a node and the ends of its arrows.
 const CLEARANCE: f64 = 36.0;
-/// With more nodes, only the arrows of the selected node have labels, and intact other arrows are faint.
+/// With more nodes than this, only the selected node's arrows have labels. The other arrows are faint unless they have a
+/// fault.
 const FEW_NODES: usize = 3;
 
 /// Returns the centre of a node. The first node is at the top, and the others follow counterclockwise.

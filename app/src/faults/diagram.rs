@@ -1,4 +1,5 @@
-//! The diagram of the nodes and their links. Nodes are links; the keyboard reaches the arrows through the panel.
+//! The diagram of the nodes and their network links. Each node is a hyperlink. Keyboard users select the arrows through the
+//! panel.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use leptos_router::hooks::use_navigate;

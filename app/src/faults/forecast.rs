@@ -8,7 +8,7 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::model::{Model, PublishForecast};
 
-/// The forecast promises that a clock is outvoted only from this error on, which is far beyond the tolerance.
+/// The smallest clock error for which the forecast promises that the clock is outvoted. It is far beyond the tolerance.
 const CLEARLY_FALSE_MS: i32 = 2_000;
 
 /// Returns why `fault` cannot be set now.

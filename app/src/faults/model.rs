@@ -6,7 +6,7 @@
 use wiber_api::{injected, node_state::ClusterSummary, sort::sort_by_key, view::NodeView};
 use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
 
-/// From this loss on a round trip, in percent, a leader regularly misses the answers for a whole lease.
+/// The round-trip packet loss, in percent, at which a leader starts to regularly get no answers for a whole lease.
 const HEAVY_LOSS: i32 = 15;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,14 +20,16 @@ pub(super) struct Model {
     pub(super) leader: Option<String>,
     pub(super) heartbeat_ms: i32,
     pub(super) faults: Vec<Fault>,
-    /// The cluster as it is observed. The model replaces its links by those that `faults` leave.
+    /// The observed state of the cluster. The model ignores the observed links, and works out from `faults` which links are
+    /// up.
     pub(super) quorum: Quorum,
 }
 
 /// What happens to publishing.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PublishForecast<'a> {
-    /// The leader reaches the voters `through`, which include itself. `is_lossy` if every majority loses packets.
+    /// The leader reaches the voters in `through`, including itself. `is_lossy` is true if every possible majority loses
+    /// packets.
     Continues {
         through: Vec<&'a str>,
         added_ms: i32,

@@ -1,4 +1,4 @@
-//! One button for each partition of the cluster into two sides, with a forecast for the one at the pointer or in focus.
+//! One button for each way to partition the cluster into two sides, with a forecast for the hovered or focused button.
 
 use leptos::prelude::*;
 use wiber_api::words::list;

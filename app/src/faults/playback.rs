@@ -13,7 +13,7 @@ use crate::{
     reactive::{derived, memo},
 };
 
-/// The length of a measurement without faults of its own.
+/// The duration of a scenario that only measures publishes and injects no faults.
 const TIMING_SECONDS: u64 = 8;
 
 pub(super) fn playback(studio: Studio) -> AnyView {

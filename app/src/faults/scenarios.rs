@@ -34,7 +34,7 @@ fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> Descri
     DescribedScenario { scenario, breaks }
 }
 
-/// Offers any faults, with the forecast as what to watch for.
+/// Builds a scenario from arbitrary faults. Their forecast becomes the text that says what to watch for.
 pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> DescribedScenario {
     let breaks = match &faults[..] {
         [first, rest @ ..] if rest.len() > 2 => format!(
@@ -80,7 +80,7 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     ]
 }
 
-/// The scenarios for a cluster that tolerates a failure. Without `too_many` followers, it has no majority.
+/// Returns the scenarios for a cluster that tolerates a failure. Losing `too_many` followers costs the cluster its majority.
 fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<DescribedScenario> {
     let (one, many) = (followers[0], &followers[..too_many]);
     let each = |kind, nodes: &[&str], amount| {

@@ -4,7 +4,8 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::model::Model;
 
-/// Maximum number of offered partitions: all those of nine nodes. Beyond it, those with the most even sides are left out.
+/// Maximum number of offered partitions, which is enough for nine nodes. Larger clusters omit the most evenly split
+/// partitions.
 const MAX_PARTITIONS: usize = 255;
 
 /// Returns the smaller side of each partition of `nodes`, the smallest first.

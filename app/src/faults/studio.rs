@@ -61,7 +61,7 @@ impl Studio {
         let report = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
         let playback = memo(move || report.value.get()?.playback);
         let is_playing = memo(move || playback.read().as_ref().is_some_and(|playback| !playback.is_over));
-        // A change of the model may be a scenario that somebody else has started.
+        // The model may have changed because another user started a scenario.
         Effect::new(move |before: Option<()>| {
             model.track();
             if is_playing.get() {
@@ -106,7 +106,7 @@ impl Studio {
         self.request(Box::pin(heal()));
     }
 
-    /// Plays a scenario. If it has faults, heals all others first, because they would change what happens.
+    /// Plays a scenario. If the scenario has faults, first heals all existing faults, because they would change the result.
     pub(super) fn play(self, scenario: &Scenario) {
         let heals_first = !scenario.faults.is_empty() && !self.model.read_untracked().faults.is_empty();
         let body = Body::json(scenario);

@@ -97,7 +97,7 @@ pub(super) fn goal_of(scene: Scene) -> &'static Goal {
         .expect("every scene shows a goal")
 }
 
-/// The links to all goals. That of the scene `open` is marked.
+/// The links to all goals. The link to the scene `open` is highlighted.
 pub(crate) fn links(open: Option<Scene>) -> AnyView {
     let links = GOALS.iter().map(|goal| {
         let is_open = open.map(Place::Scene) == Some(goal.place);

@@ -57,7 +57,8 @@ pub(super) fn scene(scene: Scene) -> AnyView {
     .into_any()
 }
 
-/// Returns the node in the address, or else the scene's default. That default stays while the cluster is disturbed.
+/// Returns the node named in the URL, or else the scene's default node. The default does not change while the cluster is
+/// disturbed.
 fn chosen_node(scene: Scene) -> Memo<Option<String>> {
     let (live, query) = (use_live(), use_query_map());
     Memo::new(move |before: Option<&Option<String>>| {
@@ -129,7 +130,7 @@ fn result(scene: Scene, run: Memo<Option<SceneRun>>) -> AnyView {
     section("", "The result", span("", played), vec![body.into_any()])
 }
 
-/// Returns the position of the address's window in [`WINDOWS_MS`], and the slider that changes it.
+/// Returns the index in [`WINDOWS_MS`] of the window that the URL selects, and the slider that changes it.
 fn window_slider() -> (Memo<usize>, AnyView) {
     let (query, navigate) = (use_query_map(), use_navigate());
     let window = memo(move || {

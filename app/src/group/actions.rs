@@ -1,4 +1,4 @@
-//! What the board does with jobs. An action that ends jobs asks first.
+//! The actions on jobs that the board offers. An action that ends jobs asks for confirmation first.
 
 use leptos::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ pub(super) enum Chosen {
     Jobs {
         path: String,
         filter: String,
-        /// Whether the name of the request has their number.
+        /// Whether the request's `name` already includes the number of jobs.
         is_counted: bool,
     },
 }
@@ -133,7 +133,8 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
-        // This also skips the letters of a former topic, and frees keys whose letters are deleted.
+        // This also skips the dead letters of an earlier topic with the same name, and unparks keys whose dead letters were
+        // deleted.
         Chosen::Matching(filter)
             if verb == "redrive"
                 && filter
@@ -167,7 +168,7 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
     Ok(outcome(&all, told(all.count)))
 }
 
-/// Adds to `told` which jobs were left out.
+/// Appends a note about the skipped jobs to the message `told`.
 fn outcome(all: &Counted, told: String) -> String {
     let left_out = text_if(
         all.outdated > 0,
@@ -197,7 +198,7 @@ fn outcome(all: &Counted, told: String) -> String {
     }
 }
 
-/// Returns the number of the jobs that match in words. A long search ends early.
+/// Counts the matching jobs, and returns the count as text. A long search stops early.
 async fn count(group_path: String, chosen: Chosen, until_ms: i64) -> Result<String, ApiError> {
     const REQUESTS: usize = 10;
     let filter = match chosen {
@@ -230,7 +231,7 @@ async fn count(group_path: String, chosen: Chosen, until_ms: i64) -> Result<Stri
 pub(super) struct Actions {
     group: Group,
     pub operation: Operation,
-    /// The request that waits for a yes, and the time at which it was made.
+    /// The request that awaits the user's confirmation, and the time at which it was made.
     asked: RwSignal<Option<(Request, i64)>>,
     /// Changes after each action, so that the lists load again.
     pub ended: Trigger,
@@ -259,7 +260,7 @@ impl Actions {
         }
     }
 
-    /// Adds the number of its jobs to the question, if the name of the request has only their filter.
+    /// Adds the number of affected jobs to the confirmation question, if the request's `name` only describes a filter.
     fn add_count(self, request: &Request, until_ms: i64) {
         let is_counted = match &request.chosen {
             Chosen::One(_) | Chosen::Job(..) => true,
@@ -285,7 +286,7 @@ impl Actions {
         });
     }
 
-    /// Takes back an open question.
+    /// Cancels a pending confirmation question.
     pub(super) fn withdraw(self) {
         self.asked.set(None);
     }

@@ -28,7 +28,7 @@ use crate::{
 };
 
 const COLUMNS: Columns = &[("error-kind", "error"), ("error-jobs", "jobs")];
-/// So many kinds are listed until the user asks for more.
+/// The number of error kinds that are listed until the user asks for more.
 const FIRST_KINDS: usize = 4;
 
 pub(super) fn load(group: Group) -> Loaded<Errors> {
@@ -46,7 +46,8 @@ fn failed(group: Group) -> u64 {
     })
 }
 
-/// Returns each state that has jobs of a kind, with their number and the position before the first.
+/// Returns a tuple for each state that has jobs with this kind of error: the state, the number of jobs, and the list
+/// position before the first job.
 fn states(of: &ErrorKind) -> impl Iterator<Item = (JobState, u64, u64)> {
     let both = [
         (JobState::Retrying, of.retrying, of.after),

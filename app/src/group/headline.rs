@@ -19,12 +19,12 @@ use crate::ui::{
     values::{label, shown},
 };
 
-/// What the other answers of the page add to a group's report. Each is empty while it is not known.
+/// Details from the page's other requests that supplement a group's report. Each field is empty until it is known.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Causes {
     /// The most common error.
     pub error: String,
-    /// The ids of the jobs that the harms name.
+    /// The id of the job that each `Harm` refers to.
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
@@ -68,7 +68,8 @@ fn progress(group: &GroupReport) -> Progress {
     progress
 }
 
-/// Returns what needs a person, and the state that follows it or stands in its place.
+/// Returns two clauses: the problem that needs attention, and the group's state. The state is shown after the problem, or
+/// alone.
 pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
     let (of, because) = (
         progress(group),
@@ -161,7 +162,7 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
             "All workers are busy, so another one would help. ",
         ),
     };
-    // A rate lets its first jobs start at once, so the recent pace says little about the rest.
+    // A rate limit lets the first jobs start at once, so the recent throughput says little about the remaining jobs.
     let is_rate_limited = matches!(of.held_by, Some(LaneWait::Rate | LaneWait::LaneRate));
     let left = of
         .left_ms
@@ -246,5 +247,5 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         .join(" ")
 }
 
-/// Before log format 3, the nodes deliver this many messages from the oldest unacknowledged one on.
+/// Before log format 3, the nodes deliver at most this many messages, counted from the oldest unacknowledged message.
 const OLD_WINDOW: u64 = 1_024;

@@ -37,7 +37,8 @@ use crate::{
 
 const PAGE_JOBS: usize = 10;
 
-/// Returns the link to a list that begins behind a position. A queue's list always begins with the newest job.
+/// Returns the link to the job list that starts after the position `after`. A queue's list always starts with the newest
+/// job.
 pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     let pairs = [
         ("kind", &filter.kind),
@@ -138,7 +139,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
             all_of(group.read(|_, group| count_of(group, state)), state.word())
         }
     };
-    // The buttons must not seem to mean a text that is only typed.
+    // The buttons must not appear to act on a filter that is typed but not applied yet.
     let is_applied = move || typed.read().trim() == filter.read().find;
     // A parked job whose dead letter is deleted is counted, but not listed.
     let has_jobs = move || {

@@ -1,4 +1,5 @@
-//! The figure "Who gets the workers": the newest attempts of each lane along the time, its share, and why it waits.
+//! The figure "Who gets the workers". For each lane, it shows the newest attempts on a time axis, the lane's share, and why
+//! the lane waits.
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
@@ -111,7 +112,7 @@ fn why(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
     markup!(r#"<span class="{class}">{}{}</span>"#, cause.replace('\'', "’"), until.unwrap_or_default(); class)
 }
 
-/// Returns the lanes with the largest shares and backlogs, by name, so that the rows keep their places.
+/// Returns the lanes with the largest shares and backlogs. They are sorted by name, so that the rows keep their places.
 fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Row> {
     let window = Window::of(&list.runs, now_ms);
     let runs_of = |name: &str| {
@@ -153,7 +154,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             },
             0,
         );
-        // Its counts are on a later page of the list.
+        // The lane's counts are on a later page of the list.
         let is_unknown = list.next_after.as_ref().is_some_and(|last| name > last);
         let count = |count| {
             Markup::of(&if is_unknown {

@@ -120,7 +120,8 @@ impl Story {
         }
     }
 
-    /// Returns `None` while the message waits for its key, because its steps are then from before the group was moved back.
+    /// Returns `None` while the message waits for its key. In that case, its recorded steps date from before the group was
+    /// moved back.
     pub(super) fn last_step(self, group: &str) -> Option<Kind> {
         let life = self.life.value.read();
         let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;

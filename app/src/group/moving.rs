@@ -33,7 +33,7 @@ struct Moved {
     offset: u64,
 }
 
-/// Returns the time that is typed instead of an offset, in Unix milliseconds.
+/// The warning that moving a consumer forward can delete messages.
 const DELETES: &str =
     " A stream with retention by interest deletes skipped messages that no other consumer needs.";
 

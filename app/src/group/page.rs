@@ -62,7 +62,7 @@ pub fn GroupPage() -> impl IntoView {
     let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
     let (errors, actions) = (errors::load(group), Actions::new(group));
     let search = use_location().search;
-    // Another group begins with its own list.
+    // Switching to another group resets the job list.
     let shown = memo(move || {
         let as_group = parameter(&search.read(), "view") == "group";
         exists
@@ -102,7 +102,7 @@ fn names_in(path: &str) -> [String; 2] {
     .map(str::to_owned)
 }
 
-/// Loads the id of the job that a queue's harm names. The role `look` gets an empty one.
+/// Loads the id of the job that `harm` refers to. The id is empty for a user with the role `look`.
 fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
     let offset = memo(move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
@@ -149,7 +149,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
             let has_others = count(&most) < all;
-            // The most common error need not be that of the one job which the headline names.
+            // The job that the headline names may have a different error than the most common one.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             (count(&most) > 0 && !is_doubtful)

@@ -39,13 +39,14 @@ fn redrive(dead_offset: u64) -> Request {
     }
 }
 
-/// If `record` is a dead letter, returns the button that gives it to its group again.
+/// If `record` is a dead letter, returns the button that redrives it to its original group.
 pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     let (topic, group) = (
         record.headers.get("dead-topic")?,
         record.headers.get("dead-group")?,
     );
-    // The offset means nothing to the group in a copy of its topic. A name that is too long has a hash after a `~`.
+    // The offset is valid only in the group's own dead-letter topic, not in a copy of that topic. An overlong topic name is
+    // shortened and has a hash after a `~`.
     let own = format!("dead.{topic}.{group}");
     if record.topic != own
         && record

@@ -1,5 +1,5 @@
-//! What the board of a queue has beyond that of a group, once the cluster keeps the records of jobs: nine states, jobs by
-//! id and name, and the settings that differ from the code.
+//! The parts that a queue's board adds to a group's board, once the cluster keeps job records: nine job states, jobs by id
+//! and name, and the settings that differ from the application's code.
 
 mod address;
 mod list;
@@ -50,10 +50,10 @@ impl Board {
         states.map(|state| counts.of(*state)).sum()
     }
 
-    /// Returns whether the list may read too many jobs to be repeated every few seconds.
+    /// Returns whether loading the list may scan so many jobs that the page should not reload it every few seconds.
     fn is_costly(self) -> bool {
         const MAX_REREAD_JOBS: u64 = 5_000;
-        // These states have no index, so their few jobs are searched among all done ones.
+        // These states have no index, so finding their few jobs means scanning all done jobs.
         let is_rare = matches!(
             self.address.read().state,
             Some(JobStatus::Cancelled | JobStatus::Lost)
@@ -77,7 +77,8 @@ fn api_path(group: Group, rest: &str) -> String {
     text_if(!name.is_empty(), format!("/api/queues/{}{rest}", encoded(&name)))
 }
 
-/// Returns the counts of a report. It needs no majority, but its number of sleepers is a few seconds old.
+/// Returns the job counts from a group's report. The report needs no majority, but its count of sleeping jobs is a few
+/// seconds old.
 fn reported(topic: &TopicGroups, group: &GroupReport) -> QueueCounts {
     let mut queue = Queue::default();
     (queue.counts, queue.scheduled) = (group.counts.unwrap_or_default(), topic.delayed);
@@ -105,7 +106,7 @@ fn difference(of: &Difference) -> Markup {
     markup!("<p><code>{}</code> is <b>{now}</b>, but the code declares {code}.</p>", in_ms.unwrap_or(&of.setting); now, code)
 }
 
-/// Leads to the job that the headline names.
+/// Returns a link to the job that the headline names.
 fn named_job(group: &GroupReport) -> Option<Markup> {
     let of = group.summary.progress();
     let (offset, words) = match of.harms.first()? {
@@ -144,7 +145,7 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
         let current = queue.value.get().filter(|_| queue.error.read().is_none());
         current.map_or_else(|| group.read(reported), |queue| QueueRow::new(queue, None).counts)
     });
-    // A queue without trouble begins with its newest jobs in all states.
+    // By default, a healthy queue lists its newest jobs in all states.
     let usual = untrack(|| {
         let telling =
             group.read(|_, group| group.summary.is_in_trouble().then(|| jobs::telling_state(group)));

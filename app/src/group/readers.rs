@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// The figure shows this many groups, those in trouble first, until the user asks for all.
+/// The number of groups that the figure shows until the user asks for all. Groups with problems come first.
 const FIRST_ROWS: usize = 6;
 
 /// Shows all groups of a topic. `shown` has the first and the last offset of the list of messages.
@@ -165,7 +165,7 @@ pub(super) fn row(group: Group) -> AnyView {
     .into_any()
 }
 
-/// Shows the list of messages as one more reader.
+/// Shows the range of the page's message list as an extra row among the groups.
 fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let bar = memo(move || {
         let scale = groups.read(Scale::of);

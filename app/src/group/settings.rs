@@ -95,7 +95,7 @@ fn texts(group: &GroupReport) -> Vec<(&'static Field, String)> {
         .collect()
 }
 
-/// Sends only the fields that the user has changed, so that it undoes no change of somebody else.
+/// The settings form. It sends only the fields that the user has changed, so that it does not undo another user's changes.
 fn form(group: Group) -> AnyView {
     let (first, saving) = (
         untrack(|| group.read(|_, group| texts(group))),

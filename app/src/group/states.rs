@@ -26,7 +26,7 @@ pub(super) enum State {
     /// A delivery has failed.
     Waiting,
     Undelivered,
-    /// It waits for an earlier message of its key.
+    /// The message waits for an earlier message with the same key.
     Blocked,
     Dead,
     /// The filter of a NATS consumer leaves the message out.

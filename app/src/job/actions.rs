@@ -62,7 +62,8 @@ pub(super) struct Actions {
     job: Job,
     open: RwSignal<Option<Form>>,
     operation: Operation,
-    /// Set if the last action's note is true only while the job stays at this stage.
+    /// The job's `LastStart` at the time of the last action. Set only if the action's result message is outdated once that
+    /// value changes.
     noted_at: RwSignal<Option<LastStart>>,
 }
 
@@ -85,7 +86,8 @@ impl Actions {
         }
     }
 
-    /// A refusal leaves the form open, with what was typed. A note that `expires` goes when the job starts or ends.
+    /// Runs `request`. If it is refused, the form stays open and keeps its input. If `expires` is true, the result message
+    /// disappears when the job starts or ends.
     fn run(self, expires: bool, request: impl Future<Output = Result<String, ApiError>> + 'static) {
         self.noted_at
             .set(expires.then(|| stage(&self.job.record.read_untracked())));

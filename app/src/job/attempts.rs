@@ -35,7 +35,8 @@ pub(super) fn outcome(attempt: &Attempt) -> (&'static str, &'static str) {
     }
 }
 
-/// Returns each attempt with a key that stays while older ones go, and its name. Numbers repeat after a sleep or a retry by hand.
+/// Returns a key, a name and the attempt itself for each attempt. The key stays the same when older attempts are dropped.
+/// Attempt numbers cannot serve as keys, because they repeat after a sleep or a manual retry.
 pub(super) fn named(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String, String, &Attempt)> {
     job.attempts.iter().enumerate().map(|(at, attempt)| {
         let earlier = &job.attempts[..at];
@@ -112,7 +113,7 @@ fn item(job: Job, key: String, is_open: bool) -> AnyView {
 pub(super) fn attempts(job: Job) -> AnyView {
     let keys: Memo<Vec<String>> =
         memo(move || named(&job.record.read()).rev().map(|(key, ..)| key).collect());
-    // A later traceback stays closed, so that it does not push away the one that is being read.
+    // A traceback that arrives later stays collapsed, so that it does not push away the traceback that the user is reading.
     let newest = keys.get().into_iter().next();
     let items = each_name(keys, move |key| {
         let is_open = newest.as_ref() == Some(&key);

@@ -51,7 +51,8 @@ impl Choice {
     }
 }
 
-/// Adds the children's keys and data. A node reads these from its log, so they are asked for only when other children are listed.
+/// Adds the children's keys and data. A node has to read them from its log, so the page requests them only when the set of
+/// listed children changes.
 fn with_data(job: Job, choice: RwSignal<Choice>, list: Loaded<ListedChildren>) -> Memo<Vec<Listed>> {
     let whole = rest::load::<ListedChildren>(Refresh::Never, move || {
         text_if(job.may_read, choice.get().path(job) + "&data=true")

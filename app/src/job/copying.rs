@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// Returns the data of the copy. A text area turns each line end into a line feed, so the old kind is put back.
+/// Returns the data of the copy. A text area converts all line endings to line feeds, so this restores the original line
+/// endings.
 pub(super) fn edited(old: &str, typed: &str, content_type: Option<&str>) -> Result<String, ApiError> {
     let needs_json = content_type.map_or_else(
         || old.trim_start().starts_with(['{', '[']) && is_json(old),
@@ -100,7 +101,7 @@ impl Draft {
             let body = json!({ "new_id": format!("copy-{print:016x}"), "text": text, "replaces": cancels });
             let copy: Enqueued = address.post("again", body).await?;
             if copy.duplicate {
-                // The refused id stands for the other job from now on.
+                // The refused id belongs to another job, so the next try needs a new id.
                 self.seed.try_set_value(seed + 1);
                 let other = isolated(&copy.id);
                 return Err(ApiError::new(format!(

@@ -32,7 +32,7 @@ pub(super) struct HeadlineParts {
     pub verb: String,
     pub rest: String,
     pub gloss: Markup,
-    /// The end of the gloss. It changes with the time, so it has no links.
+    /// The end of the explanation below the headline. It changes as time passes, so it contains no links.
     pub ticking: String,
 }
 
@@ -92,7 +92,8 @@ pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clo
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // A job's own limit is in its message, which the role `look` does not get, and which a done job may have lost.
+    // A job's own attempt limit is stored in its message. The role `look` cannot read the message, and a done job's message
+    // may be deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
@@ -199,12 +200,12 @@ fn because(job: &JobRecord) -> String {
     )
 }
 
-/// Returns the node's words for what holds back the job itself, such as "cannot start, because its queue is paused".
+/// Returns the node's explanation of what blocks the job itself, such as "cannot start, because its queue is paused".
 fn hindrance(job: &JobRecord) -> Option<&str> {
     job.held_up.as_deref()?.strip_prefix("the job ")
 }
 
-/// Turns the node's words into a headline.
+/// Turns the node's explanation of why the job is blocked into a headline.
 fn hindered(job: &JobRecord, gloss: Markup) -> HeadlineParts {
     let words = hindrance(job).unwrap_or("waits until a worker takes it");
     let verb = ["cannot start", "waits"]

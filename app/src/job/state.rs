@@ -50,7 +50,7 @@ impl Address {
         )
     }
 
-    /// Sends an action with the further keys of `body`.
+    /// Sends an action for this job, with the additional fields in `body`.
     pub(super) async fn post<T: DeserializeOwned>(
         &self,
         action: &str,
@@ -64,7 +64,7 @@ impl Address {
 
 #[derive(Clone, Copy)]
 pub(super) struct Job {
-    /// With the job's own id and serial, as soon as these are known.
+    /// The job's address. It includes both the id and the serial as soon as they are known.
     pub address: Memo<Address>,
     pub outline: Loaded<JobOutline>,
     pub texts: Loaded<JobTexts>,
@@ -74,7 +74,7 @@ pub(super) struct Job {
     /// Whether the page has seen the job, and whether the newest answer still has it.
     pub is_known: Memo<bool>,
     pub is_stored: Memo<bool>,
-    /// It stands still while the record is not current.
+    /// The clock for the job's times. It stops while `record` is out of date.
     pub clock: Memo<Clock>,
     pub may_read: bool,
 }
@@ -82,7 +82,7 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn load(mut asked: Address) -> Self {
         let (live, may_read) = (use_live(), may(UserRole::Publish));
-        // The role `look` can follow the link of a colleague, but may not ask for an id.
+        // A user with the role `look` can open a colleague's link, but may not look up a job by its id.
         if !may_read && asked.serial.is_some() {
             asked.id.clear();
         }

@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// Of many steps, this many at each end are shown at first.
+/// If a job has many steps, the page initially shows only this many at the start and at the end.
 const END_STEPS: usize = 8;
 
 /// A row, and its bar on the current scale.
@@ -104,7 +104,7 @@ fn progress(job: Job) -> Markup {
     let record = job.record.read();
     let reported = record.progress.iter().filter(|_| record.state != JobStatus::Done);
     let line = reported.map(|of| {
-        // Only a job that says so is at 100 %.
+        // Round down, so that only a job that reports 100 % shows 100 %.
         let percent = (of.fraction * 100.0 + 1e-6).floor();
         markup!(
             r#"<div class=fall-name><b>progress</b> <span class=fall-remark>{}</span></div><span class=num>{percent} %</span><progress aria-label=progress max=100 value="{percent}"></progress>"#,
@@ -115,7 +115,7 @@ fn progress(job: Job) -> Markup {
 }
 
 pub(super) fn waterfall(job: Job) -> AnyView {
-    // The choice is made once, so that no row leaves while somebody reads it.
+    // Choose the hidden steps only once, so that no row disappears while the user reads it.
     let count = job.record.read().steps.len();
     let skipped = RwSignal::new(if count > 3 * END_STEPS {
         END_STEPS..count - END_STEPS

@@ -58,7 +58,7 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
             KeyAction::SelectNode(row) => _ = focus(".node a.name", row),
             KeyAction::MoveInEvents(by) => move_in_events(by),
             KeyAction::Control(name) => {
-                // Neither Caps Lock nor a held key may end a process.
+                // Caps Lock or a held-down key must not trigger a shortcut that ends a node's process.
                 if event.shift_key()
                     && !event.repeat()
                     && let Some(button) = find(&format!(".node:focus-within button.{name}"), 0)

@@ -1,4 +1,4 @@
-//! Draws the way of a message: a lane for each node, and below it a bar for each step, on one time axis.
+//! Draws the path of a message on one time axis: a lane for each node, and below the lanes a bar for each step.
 
 use wiber_api::{
     message::{MessageSpan, MessageStep as Step, MessageWay},
@@ -10,7 +10,7 @@ use crate::markup::{Markup, markup};
 
 /// The height of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
-/// A step that ends this many times later than the publisher's wait lies beyond the axis.
+/// The axis leaves out a step that ends later than this multiple of the publisher's waiting time.
 const MAX_STRETCH: i64 = 4;
 /// The least distance between two numbers on the same side of a lane, in percent.
 const NUMBER_GAP: f64 = 2.0;

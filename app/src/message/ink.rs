@@ -43,7 +43,7 @@ impl SvgBuilder {
         );
     }
 
-    /// Places `markup`, whose coordinates are pixels from the point.
+    /// Places `markup` at the point `(x, y)`. The coordinates in `markup` are pixels relative to that point.
     pub fn shape(&mut self, class: &str, (x, y): Point, markup: &Markup) {
         self.push(
             &markup!(r#"<svg class="{class}" x="{x:.2}%" y="{y:.1}">{markup}</svg>"#; class, x, y, markup),

@@ -1,4 +1,4 @@
-//! The headline and the sum of the page about one message.
+//! The headline and the latency breakdown on the page about one message.
 
 use wiber_api::{
     message::{FollowedMessage, MessageSpan, MessageStep as Step, MessageWay},

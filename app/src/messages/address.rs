@@ -43,7 +43,8 @@ impl Address {
         prefixed(&format!("/messages?{}", pairs.join("&")))
     }
 
-    /// Returns the link that removes the second person, or that seats the first person's partner there.
+    /// Returns the link that toggles the second messenger. The link closes it, or opens it for the first person's
+    /// conversation partner.
     pub(super) fn with_other_seating(&self) -> String {
         let mut other = self.clone();
         other.0.retain(|(name, _)| !name.ends_with('2'));

@@ -1,4 +1,4 @@
-//! The open conversation of a seat. It moves the person's read marker to what is on the screen.
+//! The open conversation in one person's messenger. It marks the messages on the screen as read.
 
 use leptos::{prelude::*, task::spawn_local};
 use wiber_api::words::encoded;
@@ -70,7 +70,8 @@ fn open(side: Side, person: String, topic: String) -> AnyView {
     view! { <OneConversation convo seat />{note("alarm small", failure.into())} }.into_any()
 }
 
-/// Marks the seen messages as read, one request at a time and until it succeeds or is refused. Returns the last failure.
+/// Marks the seen messages as read. Sends one request at a time, and retries until the request succeeds or is refused.
+/// Returns the last error.
 fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> RwSignal<String> {
     let (failure, is_marking, marked) = (
         RwSignal::new(String::new()),

@@ -21,7 +21,7 @@ use crate::{
 /// The label of a version needs this much of the plot's width, in percent.
 const LABEL_WIDTH: f64 = 23.0;
 
-/// One of the node's series: an index of [`FIGURE_SERIES`].
+/// The time span of a chart, as an index into [`FIGURE_SERIES`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span(usize);
 

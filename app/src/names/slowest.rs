@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// Further findings are shown on request, so that the queues stay in view.
+/// The number of findings that are shown until the user asks for more. It is small, so that the queues stay in view.
 const FIRST_FINDINGS: usize = 3;
 
 fn subject(of: &RunningTime) -> String {

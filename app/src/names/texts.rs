@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// A clock that stands at the time of the figures.
+/// Returns a clock that is fixed at `now_ms`, the time of the statistics.
 pub(super) fn clock(live: Live, now_ms: i64) -> Clock {
     Clock {
         now_ms,

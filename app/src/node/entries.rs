@@ -14,7 +14,7 @@ use crate::{
     pages,
 };
 
-/// Returns the entries that a status lists. They are all that is known of a node that cannot be asked.
+/// Returns the entries that a status lists. For an unreachable node, no other entries are known.
 pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
     let listed = status.tail.first().map_or(0, |mark| mark.index)..=status.last_log_index;
     let shown = around(index.unwrap_or(u64::MAX), listed, PAGE_ENTRIES);

@@ -30,7 +30,7 @@ fn parse_index(text: &str) -> Option<u64> {
     text.replace([',', ' '], "").parse().ok()
 }
 
-/// Renders the entries, and beside them the segments between `above` and `below`.
+/// Renders the entries, and beside them a column with `above`, the segments and `below`.
 pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView {
     let (Page { live, id, node, .. }, index) = (page, use_index());
     let loaded = load::<LogPage>(Refresh::Seconds(2), move || {

@@ -58,7 +58,7 @@ pub enum Source {
     Gateway,
     /// The file that the user has opened. It never leaves the browser.
     File,
-    /// The failover of real processes that is among the page's files.
+    /// The recorded failover of real processes that ships with the page.
     Failover,
     Intact(&'static ShippedLesson),
     Broken(&'static ShippedLesson),

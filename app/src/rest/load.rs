@@ -11,7 +11,7 @@ const RETRY_SECONDS: u32 = 3;
 /// When [`load`] repeats a request whose path has not changed. It never does while the page is hidden or paused.
 #[derive(Clone, Copy, Debug)]
 pub enum Refresh {
-    /// Only while the gateway or the cluster is unavailable.
+    /// No periodic refresh. The request is retried only while the gateway or the cluster is unavailable.
     Never,
     Seconds(u32),
 }

@@ -18,10 +18,11 @@ use crate::{
 };
 
 const LISTED_INSIDE: usize = 50;
-/// A part of a generated id that is this long does not match by chance.
+/// A match of at least this many bytes in a generated id is not a coincidence.
 const TELLING_ID_BYTES: usize = 8;
 
-/// Returns the figures of `step` with the jobs of both. A job that has moved during the search is listed once.
+/// Merges `step` into `all`. The result has the statistics of `step` and the jobs of both. A job that has moved during the
+/// search is listed once.
 pub(super) fn add(mut all: JobSearch, step: JobSearch) -> JobSearch {
     let new = step
         .exact
@@ -61,8 +62,9 @@ fn is_generated(id: &str) -> bool {
     )
 }
 
-/// Returns whether the text was found only inside a longer number or a generated id. Among a million jobs, hundreds of those would
-/// bury order 4711. The node reports a match in the id only if no other field has one as good.
+/// Returns whether the text was found only inside a longer number or a generated id. Among a million jobs, hundreds of such
+/// matches would hide the real match for a text like `4711`. The node reports a match in the id only if no other field
+/// matches equally well.
 fn is_inside(found: &FoundJob) -> bool {
     found.matched.as_ref().is_some_and(|hit| {
         let is_digit = |letter: char| letter.is_ascii_digit();
@@ -78,7 +80,8 @@ fn counts(found: &JobSearch) -> (usize, usize) {
     (jobs(found).count() - inside, inside)
 }
 
-/// Returns how much the search has found. Matches inside longer numbers weigh little, so that it goes on past them.
+/// Returns a weighted count of the matches. Matches inside longer numbers count little, so that the search continues past
+/// them.
 pub(super) fn weight(found: &JobSearch) -> usize {
     let (plain, inside) = counts(found);
     plain + inside / 40

@@ -28,7 +28,7 @@ pub(super) fn keep_drawn(screen: Screen) {
     });
     Effect::new(move |_| {
         screen.lines.track();
-        // These move the end of the lines.
+        // Track these signals, because each one changes where the last line is on the screen.
         let _ = (settings.wraps.get(), settings.full.get(), screen.notice.get());
         if (screen.follows() || screen.must_draw.get_value()) && !is_scheduled.get_value() {
             is_scheduled.set_value(true);

@@ -130,7 +130,7 @@ impl Lines {
     }
 }
 
-/// Moves the time of day at the start of a line.
+/// Shifts the timestamp at the start of a line by `by_min` minutes.
 fn shifted(line: &str, by_min: i32) -> std::borrow::Cow<'_, str> {
     let shift = || {
         let (style, rest) = line.split_at(line.len() - line.trim_start_matches("\x1b[2m").len());

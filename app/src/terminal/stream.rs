@@ -46,7 +46,8 @@ async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) 
     let mut backoff = Backoff::default();
     screen.link.set(Link::Opening);
     loop {
-        // `reconnect::open` would discard a socket that the gateway closes at once, with the frame that says why.
+        // Do not use `reconnect::open` here. If the gateway closes the socket at once, that function discards the frame that
+        // gives the reason.
         if let Some(mut socket) = socket_url(&path)
             .and_then(|url| WebSocket::open(&url).ok())
             .map(crate::reconnect::texts)

@@ -110,7 +110,8 @@ fn redraw_on_change(state: State, is_running: Memo<bool>) {
     });
 }
 
-/// Pauses and continues the timeline with the whole page. Also pauses it at an event that the URL names without a time.
+/// Pauses and resumes the timeline together with the whole page. Also pauses the timeline if the URL selects an event but no
+/// time.
 fn pause_with_page(state: State) {
     Effect::new(move |before: Option<bool>| {
         let paused = state.live().paused();
@@ -128,7 +129,7 @@ fn pause_with_page(state: State) {
     });
 }
 
-/// Brings the diagram into a small window, if the page was opened at a moment.
+/// Scrolls the diagram into view in a small window, if the page was opened with a time in its URL.
 fn scroll_to_moment(state: State, frame: &Element) {
     if !state.has_url() || state.is_live.get_untracked() {
         return;

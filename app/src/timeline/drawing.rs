@@ -237,7 +237,7 @@ impl Drawing<'_> {
             .map(|(index, lane)| {
                 let stretches = stretches(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
-                    // No event says since when.
+                    // No event records when the node stopped taking part in the cluster.
                     _ if lane.is_outside => LaneState::Outside,
                     Some(stretch) => stretch.state,
                     None => LaneState::Unknown,

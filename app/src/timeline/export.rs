@@ -13,7 +13,8 @@ use super::{
 
 /// The width of the lanes' names in the image, in pixels.
 const NAMES_PX: i64 = 104;
-/// The first line is the expression that parses an event. The second one separates executions, and is empty.
+/// The header of a `ShiViz` log. The first line is the regular expression that parses an event. The second line is the
+/// separator between executions, and is empty.
 const SHIVIZ_HEAD: &str = "(?<host>\\S*) (?<clock>{.*})\\n(?<event>.*)\n\n";
 
 /// The file formats of the export.

@@ -142,7 +142,7 @@ pub struct Figure {
     pub spots: Vec<EventPosition>,
     /// The selected event, if it is known. It may be outside the diagram.
     pub selected: Option<TraceEvent>,
-    /// The least number of events between the drawn ones that the trace lacks.
+    /// A lower bound for the number of events that are missing from the trace within the drawn range.
     pub missing: u64,
     /// The nodes whose restart made the Lamport time jump.
     pub restarted: Vec<String>,

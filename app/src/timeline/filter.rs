@@ -103,7 +103,7 @@ impl Filter {
         ]
     }
 
-    /// Returns whether the event's kind and nodes are shown. A message is hidden with either of its nodes.
+    /// Returns whether the event's kind and nodes are shown. A message is hidden if its sender or its receiver is hidden.
     pub fn allows(&self, event: &TraceEvent) -> bool {
         let peer = event.peer.as_ref().filter(|_| event.rpc.is_some());
         Layer::of(event).is_none_or(|layer| !self.hidden_layers.contains(&layer))
@@ -133,8 +133,8 @@ fn has_any(sorted: &[u64], [first, last]: [u64; 2]) -> bool {
         .is_some_and(|number| *number <= last)
 }
 
-/// Returns the publishes and deliveries of `topic`, and the events and RPCs of the log entries with their records. An
-/// answer to a publisher names its records only by Lamport time. Another event tells the entry of these records.
+/// Returns the publishes and deliveries of `topic`, plus the events and RPCs of the log entries that contain its records. An
+/// answer to a publisher identifies its records only by Lamport time, so their log entry is taken from another event.
 fn of_topic<'a>(events: &[&'a TraceEvent], topic: &str) -> Vec<&'a TraceEvent> {
     let all = || events.iter().copied();
     let is_named = |event: &TraceEvent| event.topic.as_deref() == Some(topic);

@@ -39,8 +39,8 @@ pub fn request(address: &Address) -> String {
     })
 }
 
-/// Returns at most `limit` of `events`, which must be ordered by time. Half of them are the nearest on both sides of
-/// `at_us`, and half are the nearest that pass `filter`.
+/// Returns at most `limit` of `events`, which must be ordered by time. Half of the limit goes to the events nearest to
+/// `at_us` on either side. The other half goes to the nearest events that pass `filter`.
 pub fn around<'a>(
     events: &[&'a TraceEvent],
     at_us: i64,
@@ -61,8 +61,8 @@ pub struct Recorded {
     elections: Vec<ElectionResult>,
 }
 
-/// Returns the term and the time of each election that a node has won since `from_ms`, oldest first. `events` may reach
-/// back only a minute. So the elections that the page has `known` before and the `recorded` ones count, too.
+/// Returns the term and the time of each election that a node has won since `from_ms`, oldest first. `events` may cover only
+/// the last minute, so the result also includes the elections in `known` (seen earlier by the page) and in `recorded`.
 pub fn elections(
     known: &[(u64, i64)],
     recorded: Option<&Recorded>,

@@ -1,7 +1,7 @@
 //! Turns the Lamport times of one diagram into small numbers that keep their order. Pure.
 //!
-//! A number is a Lamport time less a *base*. A restart skips millions of times, so a new base follows each jump. That
-//! base lets the numbers go on rising from where they were.
+//! Each number is a Lamport time minus a *base*. A restart makes the Lamport time jump by millions, so a new base starts
+//! after each jump. The new base is chosen so that the numbers continue to rise from their previous value.
 
 use wiber_api::words::grouped;
 

@@ -18,7 +18,7 @@ pub struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Returns whether the replay's last event stands for `event`.
+    /// Returns whether `event` is hidden because the replay's last event is drawn in its place.
     pub fn covers(&self, event: &TraceEvent) -> bool {
         event.kind == EventKind::Apply
             && (self.first.seq..self.last.seq).contains(&event.seq)

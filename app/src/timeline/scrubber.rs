@@ -40,7 +40,8 @@ pub fn scrubber(state: State) -> AnyView {
         )
     });
     let marks = move || {
-        // Leptos misses a change of `start_ms` if it first checks `won`, which depends on it and stays equal.
+        // Read `start_ms` first. Otherwise Leptos first checks the memo `won`, which depends on `start_ms`, and misses the
+        // change if `won` stays equal.
         let start_ms = start_ms.get();
         let left = |at_ms: i64| percent((real(at_ms - start_ms) * 100.0 / real(HISTORY_MS)).min(100.0));
         let marks = won
@@ -64,7 +65,8 @@ pub fn scrubber(state: State) -> AnyView {
 /// The slider's value is the number of milliseconds since `start_ms`. Its right end is the live timeline.
 fn slider(state: State, start_ms: Memo<i64>) -> AnyView {
     let at_ms = move || state.address.read().at.map(|at| at.us() / 1_000);
-    // A slider that stands at its end cannot be moved there, so a pause stays one step before it.
+    // While paused, the slider stays at least one step before its end, so that the user can still move it to the end to go
+    // live.
     let paused = move |ms: i64| (ms - start_ms.get()).min(HISTORY_MS - STEP_MS);
     let value = derived(move || at_ms().map_or(HISTORY_MS, paused).to_string());
     let spoken =

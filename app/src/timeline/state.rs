@@ -54,7 +54,7 @@ pub struct State {
 struct Pause {
     events: Vec<TraceEvent>,
     lanes: Vec<Lane>,
-    /// The request that these events make unnecessary.
+    /// The gateway request that can be skipped, because the saved events already answer it.
     request: String,
 }
 
@@ -125,7 +125,7 @@ impl State {
                 read(&pause.events.iter().collect::<Vec<_>>(), lanes, &address)
             }
             (None, _) => self.live().with_trace(|trace| {
-                // The trace is empty until the socket has brought it again. The picture stays meanwhile.
+                // The trace is empty until the socket has delivered it again. Keep the previous picture until then.
                 let known = if trace.is_empty() {
                     figure.events().collect()
                 } else {
@@ -136,7 +136,7 @@ impl State {
         }
     }
 
-    /// Returns lanes that claim nothing about a node, so that only its events decide.
+    /// Returns lanes without the nodes' current states, so that each lane is drawn from its events alone.
     fn past_lanes(self) -> Vec<Lane> {
         let is_thinned = self.is_thinned();
         let past = |lane| Lane {
@@ -174,7 +174,7 @@ impl State {
         }
     }
 
-    /// Fixes the address to the drawn events and the selected event.
+    /// Pins the address to the currently drawn events and the selected event.
     fn hold(self) {
         let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let (live, was_live) = (self.live(), address.at.is_none());
@@ -247,7 +247,8 @@ impl State {
         }
     }
 
-    /// Returns the visible event `steps` after the first one that `is_start`, or else the outermost one.
+    /// Returns the visible event that is `steps` positions after the first event matching `is_start`. Stops at the first or
+    /// last event.
     fn event_from(self, is_start: &dyn Fn(&TraceEvent) -> bool, steps: isize) -> Option<TraceEvent> {
         self.with_events(&|known, lanes, address| {
             let events = visible(known, lanes, address);

@@ -1,7 +1,7 @@
 //! Chooses the events of the diagram: as many as fit into its width, around a moment or at the end of the trace. Pure.
 //!
-//! On every axis, the events are one period of cluster time. So a false clock or a lagging Lamport time moves a node's
-//! events sideways, but never pushes other events out of the diagram.
+//! Whatever the axis, the chosen events cover one contiguous period of cluster time. So a wrong clock or a lagging Lamport
+//! time moves a node's events sideways, but never pushes other events out of the diagram.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -22,7 +22,7 @@ const EVENTS_DRAWN: usize = 512;
 pub const NEAR_US: i64 = 3_000_000;
 /// The events of a running node reach the page at most this much later than those of the others, in microseconds.
 const LATE_US: i64 = 300_000;
-/// Up to this many events are drawn although another node's events of the same time may be still to come.
+/// Up to this many new events are drawn without waiting for the other nodes' events from the same period.
 const EARLY_EVENTS: usize = 40;
 
 /// Orders events by cluster time, and removes duplicates.
@@ -73,7 +73,8 @@ pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
 
 /// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
 pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
-    // Fewer events can be wider than more. So a search from the middle could change the picture when the user pauses.
+    // A range with fewer events can be wider than a range with more events. So a search from the middle could change the
+    // picture when the user pauses.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(
@@ -107,7 +108,8 @@ fn fit_around(events: &[&TraceEvent], middle: usize, scale: Scale, width: i64) -
     around(fitting)
 }
 
-/// Returns the event that `address` names, or else the visible event that its link to a moment means.
+/// Returns the event that `address` selects. If the address only links to a moment, returns the visible event that best
+/// matches that moment.
 pub fn selected<'a>(
     known: &[&'a TraceEvent],
     visible: &[&'a TraceEvent],
@@ -117,7 +119,8 @@ pub fn selected<'a>(
         return known.iter().copied().find(|event| id.is(event));
     }
     let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
-    // Many events share a millisecond. Links come from *What happened*, which lists the rare kinds.
+    // Many events share a millisecond. Prefer the rare kinds of event, because links come from the list *What happened*,
+    // which shows those kinds.
     let rank = |event: &&TraceEvent| {
         let after_us = event.corrected_us - at_us;
         let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);

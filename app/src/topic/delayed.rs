@@ -1,4 +1,4 @@
-//! The messages of a topic that wait for their time.
+//! The delayed messages of a topic, which are not due yet.
 
 use leptos::prelude::*;
 use serde::{Deserialize, de::IgnoredAny};
@@ -28,7 +28,7 @@ struct Page {
     next_after: Option<String>,
 }
 
-/// The place's `key` is the id after which the list begins.
+/// The table of delayed messages. It begins after the message id in the URL's `key` parameter.
 pub(super) fn table(topic: Topic) -> AnyView {
     let page = rest::load::<Page>(Refresh::Seconds(2), move || {
         topic.api("/delayed") + &query(&[("limit", "100".to_owned()), ("after", topic.listed.get().key)])

@@ -30,7 +30,7 @@ use crate::{
     ui::parts::text_if,
 };
 
-/// Of a larger body, only this many bytes are shown until the user asks for all.
+/// Only this many bytes of a body are shown until the user asks for the rest.
 const FIRST_BYTES: usize = 16_000;
 const DELETED: &str = "This message was deleted: purged, expired, replaced, or done in a queue.";
 
@@ -58,7 +58,8 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
         }
         Err(reason) => note("topic-nothing", reason.into()),
     };
-    // At an end, the link stays and leads nowhere else, so that it keeps the focus.
+    // At the first or last message, the link points to the current message instead of disappearing, so that it keeps the
+    // focus.
     let to = move |other: Option<u64>| topic.href_selecting(other.or(Some(offset.get())));
     let section = NodeRef::<Section>::new();
     // On a narrow screen, the message is below the list.

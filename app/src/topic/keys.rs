@@ -50,7 +50,7 @@ struct Editor {
     values: Loaded<KeyValues>,
     key: RwSignal<String>,
     value: RwSignal<String>,
-    /// The record that was opened. A change is stored only while that is still the key's newest one.
+    /// The record that the user has opened. A change is stored only if this record is still the newest one for its key.
     opened: RwSignal<Option<RecordDetails>>,
     operation: Operation,
 }
@@ -148,7 +148,7 @@ impl Editor {
             }
         });
         let mut text = text_if(!deletes, self.value.get());
-        // A text area has only line feeds.
+        // A text area converts all line endings to line feeds.
         if edited.as_ref().is_some_and(|record| record.text.contains("\r\n")) && !text.contains('\r') {
             text = text.replace('\n', "\r\n");
         }

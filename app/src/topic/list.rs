@@ -179,7 +179,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
             .filter(|row| !is_local || row.contains(&finder.needle.read()));
         rows.cloned().map(Line::Message).collect()
     };
-    // Another search gives the same message another excerpt.
+    // The excerpt of a message depends on the search text.
     let search = text(move || {
         let place = feed.opened.get();
         place.search + "\n" + &place.fields

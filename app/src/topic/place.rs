@@ -42,7 +42,7 @@ pub(super) struct Place {
     /// The JSON fields that are shown as columns, and the conditions for fields.
     pub(super) fields: String,
     pub(super) having: String,
-    /// `messages`, `keys` or `delayed`. Empty for what suits the topic.
+    /// `messages`, `keys` or `delayed`. If empty, the page chooses the tab that suits the topic.
     pub(super) tab: String,
     /// The selected message.
     pub(super) offset: Option<u64>,
@@ -56,7 +56,8 @@ impl Place {
         let mut place = Self::default();
         for (name, value) in serde_urlencoded::from_str::<Vec<(String, String)>>(query).unwrap_or_default() {
             match (name.as_str(), value.parse().ok()) {
-                // The form sends this without wasm. Whole minutes give the same place in every rendering.
+                // The form sends `go` when there is no wasm. Rounding the time to whole minutes gives the same `Place` in
+                // every rendering.
                 ("go", _) => return Self::typed(&value, now_ms - now_ms % 60_000, Zone(0)),
                 ("from", Some(offset)) => place.start = Start::From(offset),
                 ("before", Some(offset)) => place.start = Start::Before(offset),
@@ -77,8 +78,8 @@ impl Place {
         place
     }
 
-    /// Interprets the field *go to*: an offset, `last 20`, a time, or else a key. `key 7` names a key that looks like
-    /// one of the others.
+    /// Interprets the field *go to*: an offset, `last 20`, a time, or else a key. The prefix `key`, as in `key 7`, forces
+    /// the text to be read as a key.
     pub(super) fn typed(text: &str, now_ms: i64, zone: Zone) -> Self {
         let (text, mut place) = (text.trim(), Self::default());
         let number = |text: &str| text.trim().replace(',', "").parse::<u64>().ok();

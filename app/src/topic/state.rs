@@ -26,7 +26,7 @@ pub(super) struct Topic {
     /// `None` while loading, and if the topic does not exist.
     pub(super) details: Memo<Option<TopicDetails>>,
     pub(super) place: Memo<Place>,
-    /// The place without its selection.
+    /// The current `Place` without the selected message.
     pub(super) listed: Memo<Place>,
     pub(super) selected: Memo<Option<u64>>,
     pub(super) zone: Memo<Zone>,
@@ -49,7 +49,7 @@ impl Topic {
     /// Returns what the keys begin with, if the topic is a NATS bucket.
     pub(super) fn bucket_prefix(self) -> Option<String> {
         let prefix = format!("$KV.{}.", self.name.read_value().strip_prefix("KV_")?);
-        // Until the report says otherwise, the name decides.
+        // Treat a topic with a bucket's name as a bucket, until the groups' report shows that it is a plain topic.
         (!self.groups.is_plain_topic()).then_some(prefix)
     }
 

@@ -5,7 +5,7 @@ use leptos::prelude::*;
 use super::{controls::text, delayed, keys, place::Place, state::Topic};
 use crate::reactive::{derived, memo};
 
-/// Shows one of them. `messages` creates the list.
+/// Shows the selected view of the topic. `messages` creates the message list.
 pub(super) fn tabs(topic: Topic, messages: impl Fn() -> AnyView + Send + Sync + 'static) -> AnyView {
     let name = topic.name.get_value();
     let (is_store, is_bucket) = (name.starts_with("OBJ_"), name.starts_with("KV_"));

@@ -2,7 +2,8 @@
 
 use leptos::{prelude::*, wasm_bindgen::JsCast as _};
 
-/// The instruction, directly before the main button. On that button, a space that should scroll could kill a node.
+/// The selector of the instruction just before the main button. It gets the focus instead of the button, because pressing
+/// Space to scroll would press the button and could kill a node.
 const INSTRUCTION: &str = ".tour-step";
 const INVITATION: &str = ".tour-invite a";
 

@@ -21,7 +21,7 @@ pub(crate) struct Line<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Unit {
     Ms,
-    /// A count in this unit of time, such as `s`.
+    /// A rate: a count per this unit of time, such as `s`.
     Per(&'static str),
 }
 
@@ -30,7 +30,8 @@ pub(crate) fn time(ms: f64) -> String {
     length(ms as i64).replace(".0", "").replace("<1", "0")
 }
 
-/// Returns the lowest round number that is not below `most`. Times are round in their units.
+/// Returns the lowest round number that is not below `most`. Long times are rounded in minutes or hours instead of
+/// milliseconds.
 fn top(most: f64, is_time: bool) -> f64 {
     let units = [3_600_000.0, 60_000.0].into_iter();
     let unit = units

@@ -1,4 +1,4 @@
-//! Times and durations as the pages of jobs word them. A job can take a millisecond or a year.
+//! Formats times and durations for the job pages. A job can take a millisecond or a year.
 
 use leptos::prelude::*;
 use wiber_api::words::{NBSP, age, duration, roughly, time_of_day};
@@ -14,7 +14,8 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Notifies its caller once a second, unless the page is paused, hidden or without its gateway.
+    /// Returns the current clock. Notifies the caller once a second, unless the page is paused, hidden or disconnected from
+    /// the gateway.
     pub(crate) fn of(live: Live) -> Self {
         live.seconds_shown();
         Self {

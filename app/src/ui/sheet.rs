@@ -15,7 +15,7 @@ pub(crate) type Row = (String, Vec<Markup>);
 /// The class and the title of each column.
 pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
-/// A text of users, which cannot reorder its neighbours.
+/// Wraps user text in `<bdi>`, so that right-to-left characters cannot reorder the surrounding text.
 pub(crate) fn bdi(text: &str) -> Markup {
     markup!("<bdi>{}</bdi>", isolated(text))
 }

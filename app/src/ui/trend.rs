@@ -78,7 +78,7 @@ pub(crate) fn trend(topic: Memo<String>) -> AnyView {
     )
 }
 
-/// The rate of a topic, or without a name that of the cluster, as a sparkline for a headline.
+/// Shows the rate of a topic as a sparkline for a headline. An empty `topic` means the whole cluster.
 pub(crate) fn spark(topic: String) -> AnyView {
     let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
         format!("/api/trend?topic={}", encoded(&topic))

@@ -22,8 +22,8 @@ pub(crate) fn shown(setting: &Field, value: &Value) -> String {
     })
 }
 
-/// Returns the label and the value of each setting that the page has no sentence for: those from log format 4 on, unless
-/// they are `told`.
+/// Returns the label and the value of each setting that the page does not describe in a sentence. These are the settings
+/// added in log format 4 or later, except the ones listed in `told`.
 pub(crate) fn further(settings: &Values, told: &[&str]) -> impl Iterator<Item = (&'static str, String)> {
     let later = settings
         .0

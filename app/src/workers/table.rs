@@ -1,4 +1,4 @@
-//! The rows of the workers. Each job has its own row, so that its link keeps the focus while its time goes on.
+//! The rows of the workers. Each job has its own row, so that its link keeps the focus while its running time is updated.
 
 use wiber_api::{
     sort::sort_by_key,
@@ -26,7 +26,8 @@ pub(super) const COLUMNS: Columns = &[
     ("worker-job", "runs"),
     ("num worker-time", "for"),
 ];
-/// The jobs of a worker in a list, and on its own page. Twice as many queues are shown. The others are counted.
+/// Maximum number of jobs shown per worker: in a list, and on the worker's own page. The limit for queues is twice as high.
+/// The rest are only counted.
 const MOST_IN_LIST: usize = 3;
 const MOST_ALONE: usize = 200;
 
@@ -115,7 +116,8 @@ fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
     ]
 }
 
-/// The first row also describes the worker. The jobs that mention `find` come first, and otherwise the oldest.
+/// Returns a worker's rows. The first row also describes the worker. Jobs that mention `find` come first; apart from that,
+/// older jobs come first.
 pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i64) -> Vec<Row> {
     let most = if is_alone { MOST_ALONE } else { MOST_IN_LIST };
     let mut jobs: Vec<_> = worker.jobs.iter().collect();

@@ -309,7 +309,8 @@ impl Index {
         )
     }
 
-    /// Deletes segments durably. If the caller has `removed` other files, that becomes durable, too.
+    /// Deletes segments durably. Set `removed` if the caller has deleted other files in the directory, so that those
+    /// deletions become durable too.
     fn remove(&self, firsts: impl Iterator<Item = u64>, mut removed: bool) -> io::Result<()> {
         for first in firsts {
             let path = self.dir.join(segment_file_name(first));

@@ -23,7 +23,7 @@ pub enum Unavailable {
     Unconfirmed(#[from] ReadIndexError),
 }
 
-/// Why a session has refused a request before it did anything.
+/// Why a session rejected a request before processing it.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     #[error(transparent)]

@@ -92,7 +92,7 @@ pub struct Replica {
     pub(crate) backups: Arc<crate::backups::Backups>,
 }
 
-/// The reasons why a node serves nobody although it is in a cluster. Several can hold at once.
+/// The reasons why a node serves no clients although it is in a cluster. Several reasons can apply at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutOfService {
     /// The leader says that this node is not a member.

@@ -1,8 +1,8 @@
 //! The [`Session`]: a port's only access to the node.
 //!
-//! A session belongs to one user. A method that reads or changes topics checks that user's rights first, or belongs to a
-//! handle that only such a method returns. So a port cannot forget a check. The methods in this file need no right: they
-//! give a port the budgets and counters that all connections share.
+//! A session belongs to one user. A method that reads or changes topics either checks that user's rights first, or belongs
+//! to a handle that can only be obtained through a rights check. So a port cannot forget a check. The methods in this file
+//! need no right: they give a port the budgets and counters that all connections share.
 
 mod access;
 mod audit;
@@ -155,7 +155,7 @@ impl Session {
         &self.broker.input
     }
 
-    /// Returns the budget for the output that waits for all clients.
+    /// Returns the memory budget for unsent output, which all clients share.
     pub fn output(&self) -> &Arc<OutputBudget> {
         self.broker.output.expect_messages(self.max_message_bytes());
         &self.broker.output

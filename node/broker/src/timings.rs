@@ -43,8 +43,8 @@ pub struct Timings {
     pub silence: Duration,
     /// Timeout for the answer when two nodes compare their clusters or their committed logs.
     pub comparison: Duration,
-    /// An append fails when nothing has moved for this time: the peer has answered no earlier append, and has received
-    /// no bytes. It is long, because a peer with a slow disk answers late.
+    /// An append fails after this time without progress, which means that the peer has neither answered an earlier append
+    /// nor received any bytes. The timeout is long, because a peer with a slow disk answers late.
     pub append: Duration,
     /// How long forwarded records wait if this node is not connected to the leader yet.
     pub forward_connect: Duration,

@@ -1,4 +1,4 @@
-//! Requests to a node's admin port. The public ones block, and are for threads without an async runtime.
+//! Requests to a node's admin port. The public functions block, and are meant for threads without an async runtime.
 
 use std::time::Duration;
 

@@ -162,8 +162,8 @@ fn open_file(file: &Path) -> anyhow::Result<backup::Reader<impl Read + use<>>> {
 
 pub(crate) type AnyBackup<'a> = Backup<&'a mut dyn Iterator<Item = anyhow::Result<Entry>>>;
 
-/// Calls `restore` with a backup up to a moment, and again from an earlier base if one is damaged. Also returns the time of
-/// that moment, if it is known.
+/// Calls `restore` with the backup's contents up to `until`. If a base is damaged, tries again from an earlier base. Returns
+/// `(result of restore, time of the restored moment if known)`.
 pub(crate) fn read<T>(
     place: &Path,
     proxy: &ProxyOptions,
@@ -230,12 +230,13 @@ async fn report(nodes: &[NodeSpec], header: &backup::Header) {
     let event = BackupEvent::Stored {
         time_us: header.made_at_us,
     };
-    // The backup is good even if no node hears of it, as with nodes of an earlier release.
+    // Ignore failures. The backup is valid even if no node accepts the report, for example because the nodes run an earlier
+    // release.
     drop(nodes::tell(nodes, header.cluster_id, event).await);
 }
 
-/// Writes the backup beside `path`, checks it, and then gives it its name. So an older backup is replaced only by a
-/// complete one. If `path` is a link to a file, that file is replaced.
+/// Writes the backup to a temporary file beside `path`, checks it, and then renames it to `path`. So an older backup is
+/// replaced only by a complete one. If `path` is a link to a file, that file is replaced.
 fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     // Renaming would replace a device such as /dev/null.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {

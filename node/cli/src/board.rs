@@ -16,8 +16,8 @@ use wiber_protocol::{
 /// Timeout for asking one node for its status, including the DNS lookup. A healthy node answers within a few
 /// milliseconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for asking all nodes at the same time, and then the members that only their answers name. It is longer than
-/// two [`STATUS_TIMEOUT`]s, so that every request has ended by then.
+/// Timeout for two rounds of requests: one to all known nodes, and one to the further members that their answers name. It is
+/// longer than two [`STATUS_TIMEOUT`]s, so that every request has ended by then.
 pub(crate) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fields of a node's `/status` document that a command needs.

@@ -22,7 +22,7 @@ use crate::{
     output::print,
 };
 
-/// The folder beside a configuration file that has no `tls:` yet.
+/// The default folder for certificates, beside the configuration file. Used if that file has no `tls:` yet.
 const DEFAULT_DIR: &str = "certs";
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! `wiber clean`: makes everything that was deleted leave the disks, and waits until every member confirms that.
+//! `wiber clean`: erases all deleted data from the disks, and waits until every member confirms the erasure.
 
 use std::{cell::Cell, time::Duration};
 
@@ -25,7 +25,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the command says what it waits for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// If more checks of one such period find a file left over, the command begins again. Deleting files takes fewer.
+/// The command restarts the erasure if more than this many checks in one `REPORT_PERIOD` find a leftover file. A normal
+/// deletion of files finishes within fewer checks.
 const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]
@@ -111,9 +112,9 @@ async fn clean(nodes: &[NodeSpec], options: &CleanOptions) -> anyhow::Result<()>
 struct Cleaning<'a> {
     nodes: &'a [NodeSpec],
     own: OwnCluster,
-    /// The log entry before which everything must go.
+    /// The log index before which all entries must be erased.
     index: Option<u64>,
-    /// Whether a node has finished, and still has an older file. Its disk was too full to begin a new one.
+    /// Whether a node has finished but still has an old log file, because its disk was too full to start a new file.
     is_left_over: Cell<bool>,
 }
 

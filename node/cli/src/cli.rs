@@ -141,7 +141,8 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     })
 }
 
-/// Reads `wiber topics show` without a topic as the listing of the topic `show`, and likewise for the other actions.
+/// If an action lacks its argument, treats the action as a name to list. For example, `wiber topics show` lists the topic
+/// `show`.
 fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     if error.kind() != ErrorKind::MissingRequiredArgument
         || !["topics", "groups", "queues"]
@@ -152,7 +153,7 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // These actions have never been read as names.
+    // Exclude the actions that no earlier version has treated as names.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))

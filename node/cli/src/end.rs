@@ -15,7 +15,7 @@ use wiber_net::hangup::Hangup;
 pub(crate) struct End {
     signals: [Signal; 3],
     hangup: Hangup,
-    /// At this time, the command ends as after a signal. It is `None` afterwards.
+    /// At this time, the command ends as if it had received a signal. The field is then reset to `None`.
     pub(crate) deadline: Option<Instant>,
     /// Whether the command has reached a node.
     pub(crate) has_connected: bool,

@@ -303,7 +303,7 @@ impl Format {
     }
 }
 
-/// Removes the characters that a terminal would obey. Tabs stay, and line feeds become `line_feed`.
+/// Removes the control characters that a terminal would interpret. Tabs stay, and line feeds become `line_feed`.
 pub(crate) fn without_controls(text: &str, line_feed: char) -> String {
     let shown = |c: char| match c {
         '\n' => Some(line_feed),

@@ -1,6 +1,7 @@
-//! `wiber import --from`: copies streams from a running NATS server. It only reads there, so its clients can go on.
+//! `wiber import --from`: copies streams from a running NATS server. The import only reads from that server, so the server's
+//! clients can keep running.
 //!
-//! This file checks all streams, and `pass.rs` copies one. `wiber_protocol::import` has the steps on Wiber's side.
+//! This file checks all streams, and `pass.rs` copies one stream. `wiber_protocol::import` has the steps on Wiber's side.
 
 mod connection;
 mod login;
@@ -24,7 +25,7 @@ use self::{
 };
 use crate::output::{print, warn};
 
-/// A pass goes on this often after the source has failed.
+/// Maximum number of attempts for a pass if the source keeps failing.
 const ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Debug, Args)]
@@ -106,7 +107,7 @@ pub(crate) async fn run(
     .map(drop)
 }
 
-/// Names everything that Wiber would refuse. Fails if there is any such thing.
+/// Reports everything in the source that Wiber would refuse to import. Fails if anything is reported.
 async fn check(source: &mut Source, target: &Target<'_>, streams: &[String]) -> anyhow::Result<()> {
     let (mut refusals, mut most_bytes, mut largest) = (0, 0, 0);
     for name in streams {

@@ -34,7 +34,7 @@ use crate::{
 
 /// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
-/// The same while a result is still open, for example because a filter writes it.
+/// Like `OUTPUT_GRACE`, while the pipe for the job's result is still open, for example because a filter writes the result.
 const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// The exit code `EX_TEMPFAIL` of `sysexits.h`.
@@ -55,7 +55,7 @@ pub(crate) enum Failure {
     Temporary(String),
     /// No cluster can store the output, so another attempt would only repeat the job's effects.
     TooLarge(String),
-    /// Every other job would fail, too.
+    /// The failure lies with the worker, so every other job would fail, too.
     OfWorker(String),
 }
 
@@ -112,7 +112,8 @@ impl JobCommand {
         self.keeps_stdout || result_ttl_of(job).is_some()
     }
 
-    /// Returns the command's stdout if it is kept. A result that no cluster can store is cut one byte beyond the limit.
+    /// Runs the command, and returns its stdout if that is kept. A result that is too large for any cluster is truncated to
+    /// the size limit plus one byte.
     pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
         let body = job
             .body()
@@ -131,7 +132,8 @@ impl JobCommand {
                 }
                 std::future::pending::<()>().await;
             };
-            // An endless writer ends when its pipe is closed. But a job is done without its result, so that pipe stays open.
+            // With `keeps_stdout`, close the pipe at the size limit, which stops a command that writes endlessly. Otherwise
+            // keep reading, because the job can succeed even if its result is too large to store.
             let longest = if self.keeps_stdout {
                 LARGEST_BODY_BYTES as u64 + 1
             } else {
@@ -211,7 +213,8 @@ impl JobCommand {
             .stderr(Stdio::piped())
             // Ctrl-C on the terminal must reach only the worker.
             .process_group(0);
-        // OpenTelemetry passes a trace to a child process in these variables. That of the worker's own parent is not the job's.
+        // OpenTelemetry passes a trace context to a child process in these variables. The job must not inherit the context
+        // of the worker's own parent.
         for name in ["TRACEPARENT", "TRACESTATE"] {
             let of_job = job.headers.get(&name.to_ascii_lowercase());
             command

@@ -142,7 +142,7 @@ pub(crate) fn run(options: &MembersOptions) -> anyhow::Result<()> {
     show(&members, options.json)
 }
 
-/// Returns the one of `nodes` that leads.
+/// Returns the leader among `nodes`.
 pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     let leader = request::list(nodes, LIST_TIMEOUT).await?.leader;
     let leader = leader.context("there is no leader: a majority of the voters must run")?;
@@ -150,7 +150,7 @@ pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
         return Ok(node.clone());
     }
     let own = OwnCluster::new(nodes);
-    // A node that was given by its address must say its name.
+    // Ask each node for its name, because the name of a node that was given by address is unknown.
     for node in nodes {
         let status = ask_within::<NodeStatus>(node, admin::get("/status"), LIST_TIMEOUT).await;
         if status.is_ok_and(|status| status.id == leader) && own.check(node).await.is_ok() {
@@ -160,7 +160,7 @@ pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     bail!("the leader {leader} is not among the given nodes: add its address")
 }
 
-/// Fails if no node tells this user the members.
+/// Fails if this user cannot get the list of members from any node.
 pub(crate) async fn check_access(nodes: &[NodeSpec]) -> anyhow::Result<()> {
     request::list(nodes, LIST_TIMEOUT).await.map(drop)
 }

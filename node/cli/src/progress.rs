@@ -9,7 +9,7 @@ use std::{
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 const CLEAR_LINE: &str = "\r\x1b[K";
 
-/// A line that wrapped in a narrow terminal could not be drawn over.
+/// Turns off line wrapping, because a wrapped line in a narrow terminal could not be redrawn.
 const NO_WRAP: &str = "\x1b[?7l";
 const WRAP: &str = "\x1b[?7h";
 

@@ -155,7 +155,8 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Returns the pattern to list. An action that lacks its queue is read as a name, which scripts rely on.
+/// Returns the pattern of the queues to list. An action without a queue argument is treated as a queue's name, because
+/// scripts rely on that.
 fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Option<&'a str> {
     let exists = |name: &str| queues.iter().any(|queue| queue.name == name);
     match (&options.action, options.pattern.as_deref()) {

@@ -46,7 +46,7 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
         .flatten()
         .any(|answer| !answer.differences.is_empty())
     {
-        // A node may have asked another one before that had read its file.
+        // Ask again, because a node may have compared its file with a peer that had not reloaded yet.
         answers = join_all(nodes.iter().map(reload_one)).await;
     }
     let differences = answers.iter().flatten().flat_map(|answer| &answer.differences);

@@ -1,4 +1,4 @@
-//! `wiber restore`: makes a new cluster of a backup. `restore/topics.rs` brings single topics back.
+//! `wiber restore`: creates a new cluster from a backup. `restore/topics.rs` restores single topics.
 
 mod gap;
 mod safeguards;
@@ -124,12 +124,12 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     restore_to(options, &config, &own)
 }
 
-/// Returns whether neither `--id` nor a folder shows that `own` uses the data root.
+/// Returns whether the node `own` was only guessed: `--id` is not given, and the data root has no folder for that node.
 fn is_guessed(options: &RestoreOptions, own: &NodeSpec) -> bool {
     options.id.is_none() && !options.data_root().join(&own.id).is_dir()
 }
 
-/// Fails if the data root seems to be the folder of one node, where no node would look for the backup.
+/// Fails if the given data root seems to be a single node's folder. No node would find data that is restored there.
 fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
     let root = options.data_root();
     let path = root.display();
@@ -166,7 +166,7 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     Ok((config, own))
 }
 
-/// Calls `restore` with a backup whose log ends with the entry that counts the gap.
+/// Calls `restore` with the backup, extended by a log entry that accounts for the time since the backup (the *gap*).
 fn with_gap<T>(
     backup: AnyBackup<'_>,
     restore: impl FnOnce(AnyBackup<'_>) -> anyhow::Result<T>,
@@ -208,7 +208,7 @@ fn gap_line(gap: &Gap) -> String {
         .into_iter()
         .find(|unit_ms| ms >= 3 * unit_ms);
     match (gap.format, units::exact_span(ms - ms % unit_ms.unwrap_or(1_000))) {
-        // The first format has neither.
+        // Log format 1 has neither times to live nor delays.
         (..=1, _) => String::new(),
         (RESTORE_FORMAT.., span) => format!("the {span} since then count against times to live and delays\n"),
         (format, span) => {

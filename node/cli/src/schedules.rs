@@ -246,7 +246,8 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
 }
 
 impl Named {
-    /// Returns the schedules of the schedule's queue, and its name among them. Without `queue`, the name is that in the list of all.
+    /// Finds the schedule's queue. Returns `(handle for that queue's schedules, schedule's name within the queue)`. If
+    /// `queue` is `None`, `self.name` is looked up in the list of all schedules.
     async fn locate(
         &self,
         client: &Client,

@@ -102,7 +102,7 @@ struct Report<'a> {
     /// `None` if no node reports a membership.
     members: Option<MemberList>,
     verdict: Verdict,
-    /// Why the addresses stand for no single cluster.
+    /// Why the addresses do not identify a single cluster.
     doubt: Option<Doubt>,
 }
 
@@ -165,9 +165,9 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// Returns the problems for which the exit code is 1: members without an answer or an address, nodes that run and
-    /// take no part, a leader without a majority, or no leader. A stopped node that is no member is a problem only if the user asked for it with
-    /// `--addr` (`is_configured` is false).
+    /// Returns the problems for which the exit code is 1: members without an answer or an address, running nodes that do not
+    /// take part in the cluster, a leader without a majority, or no leader. A stopped node that is not a member is a problem
+    /// only if the user named it with `--addr` (`is_configured` is false).
     fn problems(&self, is_configured: bool) -> Vec<String> {
         let is_needed = |id: &str| {
             let members = self.members.as_ref().filter(|_| is_configured);
@@ -280,7 +280,8 @@ fn write(
 }
 
 pub(crate) fn run(options: &StatusOptions) -> anyhow::Result<()> {
-    // The status of another cluster is shown, because it has the id that the file needs after a restore.
+    // Show the status even if the nodes are in another cluster. After a restore, the user needs the new cluster id for the
+    // configuration file.
     let nodes = options.nodes.resolve_any_cluster()?;
     let mut problems = runtime::block_on(show(options, nodes.clone()))?;
     if !options.watch

@@ -288,8 +288,8 @@ impl Output {
 /// Reports failed connections on stderr, but each node only once until a connection succeeds.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReport {
-    /// The nodes whose failure was reported since the last successful connection. That a node is in another cluster counts
-    /// apart.
+    /// The nodes whose failure was reported since the last successful connection. Being in another cluster is tracked
+    /// separately from a node's other failures.
     reported: BTreeSet<(String, bool)>,
 }
 

@@ -74,7 +74,7 @@ fn find_secret() -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Returns the first line that is not empty, no comment and no part of a public key.
+/// Returns the first line that is not empty, not a comment and not part of a public key.
 fn first_secret(text: &str) -> Option<&str> {
     let mut is_in_key = false;
     text.lines().map(str::trim).find(|line| {

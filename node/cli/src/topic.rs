@@ -67,7 +67,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a running command reads the configuration file again.
 const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Says so if a purge or a cancellation has left delayed messages. A user who may not list them is not told.
+/// Warns if delayed messages remain after a purge or a cancellation. Prints nothing if the user may not list them.
 pub(crate) async fn warn_of_delayed(client: &Client, topic: &str) {
     if client
         .delayed(topic, None, 1)

@@ -93,7 +93,7 @@ fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static 
         return Ok(time.timestamp_micros());
     }
     let local = local_time(&text, now.naive_local()).ok_or(NO_TIME)?;
-    // If the clocks were set back, the time exists twice. The earlier one misses no record.
+    // If the clocks were set back, this local time occurs twice. Use the earlier occurrence, so that no record is missed.
     let times = now.timezone().from_local_datetime(&local);
     let times = [times.clone().earliest(), times.latest()].into_iter().flatten();
     times.map(|time| time.timestamp_micros()).min().ok_or(

@@ -176,7 +176,7 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         // A command cannot block this process. So if the process falls silent, its jobs should go to other workers.
         .hold(false)
         .parallel(options.parallel)
-        // The command ends its job first, and reports the job's stderr.
+        // Add a margin, so that the command's own timeout fires first and reports the job's stderr.
         .max_run(options.max_run.saturating_add(Duration::from_secs(5)))
         .on_event(report);
     let mut working = Box::pin(worker.run_until(stopped, handler));
@@ -207,7 +207,8 @@ async fn run_job(
     output: Option<String>,
     stop: watch::Sender<Option<Result<(), String>>>,
 ) -> Result<JobResults, JobError> {
-    /// Until then, the worker has asked for no further jobs, so it does not get this one back.
+    /// How long a stopping worker waits before it gives a job back. By then, the worker has stopped asking for jobs, so it
+    /// does not receive the same job again.
     const STOP_TIME: Duration = Duration::from_millis(200);
     // The subject of a NATS message can be longer than the key of a publish.
     if let (Some(topic), Some(Err(error))) = (&output, job.key.as_deref().map(check_key)) {
@@ -235,7 +236,7 @@ async fn run_job(
         Err(Failure::OfJob(text, kind)) => Err(JobError::retry(text).kind(kind)),
         Err(Failure::Temporary(text)) => Err(deferral(&text).kind(format_args!("exit {TRY_LATER}"))),
         Err(Failure::TooLarge(text)) => Err(JobError::reject(text).kind("OutputRefused")),
-        // Going on would spend the attempts of every job.
+        // Stop the worker, because continuing would use up the attempts of every job.
         Err(Failure::OfWorker(text)) => {
             stop.send_replace(Some(Err(text)));
             tokio::time::sleep(STOP_TIME).await;
@@ -244,10 +245,11 @@ async fn run_job(
     }
 }
 
-/// Reads the wish of a command that has ended with 75 from the last line of its stderr. Without a wish, the job has failed.
+/// Parses the `defer` request in the last line of stderr, after a command has exited with code 75. If there is no such
+/// request, the job has failed.
 fn deferral(stderr: &str) -> JobError {
     let last = stderr.lines().next_back().unwrap_or_default();
-    // The output before the wish may lack its newline.
+    // The `defer` request may start in the middle of the line, if the preceding output lacks a newline.
     let Some((before, wish)) = last.rsplit_once("defer ") else {
         return JobError::retry(stderr);
     };

@@ -125,7 +125,8 @@ impl Inner {
                 command.clone(),
                 until,
                 move |answer: &Answer| {
-                    // A format only rises, so no earlier attempt has got further than asking for it.
+                    // The log format never decreases. So after `OLDER_FORMAT`, no earlier attempt can have passed the format
+                    // check.
                     judge(answer, is_open && answer.reply != OLDER_FORMAT)
                 },
             )
@@ -205,7 +206,8 @@ impl Inner {
             to.publishes.ask_with(command, cluster.cloned(), verbs),
         )
         .await;
-        // A call at its deadline is not repeated. So a short deadline does not take the connection from the other calls.
+        // Mark the connection as lost only if time remains for a retry. Otherwise a call with a short deadline would cost
+        // the other calls their connection.
         if answer.is_err() && attempt_end < until {
             self.dialer.lost.note(to.publishes.name());
         }

@@ -83,7 +83,7 @@ impl Client {
     }
 }
 
-/// Returns a configuration with the nodes at `addresses`, when their names are looked up.
+/// Resolves the host names in `addresses`, and returns a configuration with those nodes.
 pub(crate) async fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
     let nodes = address::parse_list(addresses)?;
     let lookups = wiber_names::Lookups::of(nodes.iter().map(|node| &*node.host));
@@ -136,7 +136,7 @@ impl Discovery {
         members.map(drop)
     }
 
-    /// Uses those of `nodes` that are in the cluster, beside the given ones.
+    /// Starts using each of `nodes` that is in the cluster, in addition to the nodes that the program has given.
     async fn learn(&mut self, client: &Inner, cluster_id: &str, mut nodes: Vec<NodeSpec>) {
         let address = |node: &NodeSpec| (node.host.clone(), node.port);
         let mut seen: BTreeSet<_> = self.given.iter().map(address).collect();

@@ -21,7 +21,8 @@ use crate::{
 
 /// How long a send waits for its sender's read marker.
 const MARK_PATIENCE: Duration = Duration::from_secs(1);
-/// A watch asks its silent node whether it is current after this many times [`crate::ClientOptions::keepalive`].
+/// If a watch's node is silent for this multiple of [`crate::ClientOptions::keepalive`], the watch checks whether the node
+/// is up to date.
 const PROBE_KEEPALIVES: u32 = 2;
 
 /// A message from one person to another, for [`Client::send_direct`].
@@ -69,7 +70,8 @@ impl DirectMessage {
 }
 
 impl Client {
-    /// Stores a message, and moves its sender's read marker to it. A marker that fails is logged, and does not fail the send.
+    /// Stores a message, and moves the sender's read marker to that message. If moving the marker fails, the error is logged
+    /// and the send still succeeds.
     pub async fn send_direct(&self, message: &DirectMessage) -> Result<Published, PublishError> {
         let DirectMessage { from, topic, publish } = message;
         let published = self.send(publish).await?;
@@ -81,9 +83,9 @@ impl Client {
         Ok(published)
     }
 
-    /// Notes that `person` has read the conversation `topic` up to `offset`, and returns where the marker stands. It never
-    /// moves back, nor past the end, so `u64::MAX` marks everything and a call can be repeated. Concurrent calls share
-    /// one connection and one commit.
+    /// Notes that `person` has read the conversation `topic` up to `offset`, and returns the marker's resulting offset. The
+    /// marker never moves backwards or past the end. So `u64::MAX` marks everything as read, and a call is safe to repeat.
+    /// Concurrent calls share one connection and one commit.
     pub async fn mark_read(&self, topic: &str, person: &str, offset: u64) -> Result<u64, ReadError> {
         let (topic, person) = (topic.to_owned(), person.to_owned());
         Box::pin(self.inner.marks.ask(
@@ -118,7 +120,8 @@ impl Client {
         })
     }
 
-    /// Waits until `node` fails `probe` and another node answers it. Without a majority, no node is better.
+    /// Waits until `node` fails `probe` while another node answers it. If the cluster has no majority, keeps waiting,
+    /// because switching nodes would not help.
     async fn await_outdated(&self, node: usize, probe: &[u8]) -> Reason {
         loop {
             sleep(self.inner.options.keepalive * PROBE_KEEPALIVES).await;
@@ -153,8 +156,8 @@ pub struct ConversationWatch {
 }
 
 impl ConversationWatch {
-    /// Returns the page at once, and then whenever it changes or comes from another node. [`ReadError::Unavailable`] means
-    /// that no node has answered; the next call tries again.
+    /// Returns the page. The first call returns it at once. Later calls wait until the page changes or comes from another
+    /// node. [`ReadError::Unavailable`] means that no node has answered; the next call tries again.
     pub async fn next(&mut self) -> Result<ConversationPage, ReadError> {
         let (inner, mut reasons) = (&self.client.inner, Reasons::default());
         for _ in 0..=inner.nodes.count() {

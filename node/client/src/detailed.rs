@@ -19,7 +19,7 @@ pub enum Detailed<E> {
     Other(E),
 }
 
-/// An event that waits for the program, with the restart that it reports and the memory that it counts for.
+/// An event that waits for the program: `(event, restart that it reports, memory charged for it)`.
 pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<HeldMemory>);
 
 impl<E> Detailed<E> {

@@ -32,10 +32,12 @@ use crate::{
     lost::LostConnections,
 };
 
-/// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
+/// How long the result of a census is reused to decide whether a node is refused. This keeps retried commands from opening
+/// many connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
 
-/// A member ends when only other clusters have answered for this long. Until then, the nodes of a restored cluster may be starting.
+/// A group member gives up if only nodes of other clusters have answered for this long. The delay gives the nodes of a
+/// restored cluster time to start.
 const STRANDED_PATIENCE: Duration = Duration::from_mins(5);
 
 /// The id of a cluster.
@@ -72,8 +74,8 @@ struct Voters {
 }
 
 impl Voters {
-    /// Returns whether most members name the cluster `new`, and no address names another one. The addresses of former members
-    /// stay silent for ever, and must not keep the client from a restored cluster.
+    /// Returns whether most members report the cluster `new`, and no address reports a different cluster. Silent addresses
+    /// are ignored: former members never answer, and must not prevent a switch to a restored cluster.
     fn have_changed_to(&self, new: &str, census: &Census) -> bool {
         let vote = |node| census.vote_of(node);
         let mut votes = self.used.iter().chain(&self.witnesses).filter_map(vote);
@@ -126,7 +128,7 @@ impl Dialer {
         }
     }
 
-    /// Sets the nodes that the client uses. They vote for its cluster.
+    /// Sets the nodes that the client uses. In a census, these nodes vote on which cluster is the client's.
     pub(crate) fn set_used(self: &Arc<Self>, nodes: &[NodeSpec]) {
         let is_changed = std::mem::replace(&mut self.voters().used, nodes.to_vec()) != nodes;
         if is_changed && self.cluster().is_some() {
@@ -159,13 +161,13 @@ impl Dialer {
         }
     }
 
-    /// Returns the addresses at which the cluster may be if no used node serves.
+    /// Returns further addresses at which to look for the cluster if none of the nodes in use serves the client.
     pub(crate) fn leads(&self) -> Vec<NodeSpec> {
         let voters = self.voters();
         [&voters.members[..], &voters.referred].concat()
     }
 
-    /// Returns whether the client has long reached only another cluster, to which it may not change.
+    /// Returns whether, for a long time, the client has reached only nodes of another cluster to which it may not switch.
     pub(crate) fn is_stranded(&self) -> bool {
         self.voters()
             .stranded_since
@@ -217,7 +219,8 @@ impl Dialer {
         greeted.ok()?.nodes.inspect(|line| self.note(line))
     }
 
-    /// Returns the client's cluster if `line`, the answer of `node`, names it. Otherwise returns why the node is refused.
+    /// Checks `line`, the answer of `node`. Returns the cluster id if the node is in the client's cluster. Otherwise returns
+    /// why the node is refused.
     async fn admit(self: &Arc<Self>, node: &NodeSpec, line: NodesLine) -> Result<ClusterId, ConnectionError> {
         let named = line.cluster_id.clone();
         let own = || self.cluster().filter(|own| **own == *named);

@@ -1,4 +1,5 @@
-//! Makes one command of many calls. There is no timer: the next command gathers while the previous one is answered.
+//! Combines many calls into one command. There is no timer: the calls that arrive while a command awaits its answer form the
+//! next command.
 
 use std::{
     slice,
@@ -16,7 +17,7 @@ use crate::{Inner, ReadError, own_connection::OwnConnection};
 /// Maximum number of queued requests, each of at most 500 bytes. Further calls wait for room.
 const QUEUED: usize = 4 * MAX_AT_ONCE;
 
-/// A request of which one command can carry many.
+/// A kind of request that can be batched, so that one command carries many requests.
 pub(crate) trait Batchable: Sized + Send + Sync + 'static {
     type Answer: Send;
 
@@ -36,7 +37,7 @@ impl<R: Batchable> Gathered<R> {
     }
 
     pub(crate) async fn ask(&self, inner: &Arc<Inner>, request: R) -> Result<R::Answer, ReadError> {
-        // An invalid request must not spoil the command of the others.
+        // Validate the request on its own, so that an invalid request cannot fail the whole batch.
         R::line(slice::from_ref(&request))?;
         let queue = self.0.get_or_init(|| {
             let (queue, calls) = mpsc::channel(QUEUED);

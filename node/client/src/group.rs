@@ -92,8 +92,8 @@ impl GroupOptions {
         self
     }
 
-    /// Sends the timeout and the number of attempts only until the member has joined once. Otherwise a member that joins
-    /// again undoes what others have set meanwhile.
+    /// Sends the timeout and the number of attempts only until the first successful join. Without this option, a member that
+    /// rejoins overwrites any changes that others have made to these settings.
     #[must_use]
     pub fn set_once(mut self) -> Self {
         self.sets_once = true;
@@ -218,9 +218,9 @@ impl Member {
         Some(event)
     }
 
-    /// Returns the cause if the last event was a [`MemberEvent::Disconnected`] that reports a restart. The member goes on
-    /// at the group's position there. Earlier records can no longer be acknowledged, because their offsets may name other
-    /// records: the attempt fails with [`AckError::NotDelivered`].
+    /// Returns the cause if the last event was a [`MemberEvent::Disconnected`] that reports a restart. The member continues
+    /// at the group's position in the new cluster or topic. Earlier records can no longer be acknowledged, because their
+    /// offsets may now belong to other records: the attempt fails with [`AckError::NotDelivered`].
     pub fn restart(&self) -> Option<&Restart> {
         self.restart.as_ref()
     }
@@ -266,17 +266,19 @@ pub struct MemberHandle {
 }
 
 impl MemberHandle {
-    /// Asks for no further records. The member keeps those that it has, and some may still be on their way. It needs log
-    /// format 3.
+    /// Stops asking for further records. The member keeps the records that it has, and records in flight may still arrive.
+    /// Needs log format 3.
     pub fn drain(&self) {
         self.drain.cancel();
     }
 
-    /// Like [`Self::drain`], and gives back the records after the one with the receipt `after`, or else all. They lose no attempt,
-    /// and the program must ignore those that still arrive. With `detaches`, the member leaves, and the earlier records stay
-    /// with their worker until their deadlines.
+    /// Like [`Self::drain`], and gives back the records that were delivered after the receipt `after`. If `after` is `None`,
+    /// gives back all records. These deliveries do not count as attempts, and the program must ignore any of them that still
+    /// arrive. If `detaches` is true, the member also leaves the group, and its worker keeps the earlier records until their
+    /// deadlines.
     ///
-    /// Another task must take the member's events meanwhile. Returns `false` if the node or the log's format is too old for it.
+    /// Another task must take the member's events meanwhile. Returns `false` if the node or the log format is too old for
+    /// this request.
     #[doc(hidden)]
     pub async fn stop(&self, after: Option<String>, detaches: bool) -> bool {
         self.drain();

@@ -16,8 +16,9 @@ impl Read {
 
     /// Creates a read of the newest record of each key, in the order of their offsets.
     ///
-    /// [`Client::read_all`] reads all pages. To read them yourself, pass each `next_offset` to [`Self::from`] until it
-    /// is above the page's high watermark. A key that changes meanwhile comes again, as a tombstone if it has ended.
+    /// [`Client::read_all`] reads all pages. To read them yourself, pass each `next_offset` to [`Self::from`] until it is
+    /// above the page's high watermark. A key that changes during the read is returned again. If the key has ended, the new
+    /// record is a tombstone.
     pub fn table(topic: impl Into<String>) -> Self {
         let mut read = Self::new(topic, ReadFrom::Offset(0));
         read.select = ReadSelect::Table;

@@ -156,10 +156,11 @@ pub use crate::{
     topic_change::{TopicChange, TopicError},
 };
 
-/// So many pulls of metered clients connect and ask at once. The others wait, so that a crowd does not run into its timeouts
-/// together.
+/// Maximum number of pulls of metered clients that connect and send their request at the same time. Further pulls wait, so
+/// that a burst of pulls does not time out all at once.
 const MAX_BEGINNING_PULLS: usize = 256;
-/// So many reads of jobs have room of a meter at once. The others wait, so that other reads find room while these lack a majority.
+/// Maximum number of job reads that hold memory from a meter at the same time. Further job reads wait. This leaves memory
+/// for other reads while the job reads wait for a majority.
 const MAX_METERED_JOB_READS: usize = 16;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
@@ -191,11 +192,11 @@ struct Inner {
     sequence: AtomicU64,
     /// Rises whenever a discovery of nodes must end. A discovery holds the lock while it changes the nodes.
     discovery_epoch: Mutex<u64>,
-    /// The turns of the metered pulls that begin.
+    /// Limits how many metered pulls begin at the same time.
     pull_turns: tokio::sync::Semaphore,
-    /// The turns of the metered reads of jobs.
+    /// Limits how many metered reads of jobs run at the same time.
     job_read_turns: tokio::sync::Semaphore,
-    /// The turn of the wait for a result that asks for its job's state.
+    /// Lets the waits for results poll their jobs' states one at a time.
     fate_turn: tokio::sync::Semaphore,
     marks: gathered::Gathered<wiber_protocol::conversation::Mark>,
     removals: gathered::Gathered<people::RemovalOf>,
@@ -260,7 +261,8 @@ impl Client {
         self.inner.nodes.set(nodes, &self.inner.dialer);
     }
 
-    /// Makes a client that has not reached a cluster yet wait for the one with this id. Only the first call has an effect.
+    /// Makes the client wait for the cluster with this id, if it has not reached any cluster yet. Only the first call has an
+    /// effect.
     pub fn expect_cluster(&self, cluster_id: &str) {
         self.inner.dialer.expected.get_or_init(|| cluster_id.into());
     }

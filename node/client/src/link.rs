@@ -188,8 +188,8 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection. A command whose caller has stopped waiting is on that connection, on one that is
-    /// noted as lost, or will not be sent.
+    /// Returns the name of the open connection. If a caller has stopped waiting, its command was either sent on this
+    /// connection, was sent on a connection that is noted as lost, or will never be sent.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -322,9 +322,10 @@ struct Connection {
     waiting: VecDeque<Waiting>,
     batches: Batches,
     format: Format,
-    /// The request that waits for the answer to `FORMAT`, which is the last command. No other one may be sent meanwhile.
+    /// The request that is held back until the node answers `FORMAT`, the most recently sent command. No other command may
+    /// be sent meanwhile.
     held: Option<Request>,
-    /// The number of answers that are missing from the arriving answer to a batch.
+    /// While the answer to a batch arrives, the number of its messages that are still unanswered.
     missing_parts: u64,
     /// The lines received so far of an incomplete answer.
     arriving: Answer,

@@ -130,8 +130,8 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns up to `limit` messages of a topic that wait for their time, sorted by id and behind the id `after`. A page
-    /// has at most [`MAX_LISTED`].
+    /// Returns up to `limit` delayed messages of a topic, sorted by id and starting after the id `after`. A page has at most
+    /// [`MAX_LISTED`] messages.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -12,7 +12,8 @@ use wiber_protocol::revocation::ConnectionName;
 /// The answer after which a change may still take effect.
 pub(crate) const UNDECIDED: &[u8] = b"ERR timeout_waiting_commit";
 
-/// No change is sent while a name is here, so there are at most as many as connections were open together.
+/// The names of the lost connections. The client sends no change while this set has a name, so the set never exceeds the
+/// number of connections that were open at the same time.
 #[derive(Debug, Default)]
 pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 

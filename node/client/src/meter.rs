@@ -17,7 +17,7 @@ const RECORD_BYTES: usize = 512;
 pub enum Holding {
     /// Records that wait for the program.
     Queued,
-    /// Bytes from a node that are no whole record or answer yet.
+    /// Bytes from a node that do not form a whole record or answer yet.
     Receiving,
     /// Records that wait for their place in [`crate::Subscribe::order`].
     HeldBack,
@@ -44,14 +44,14 @@ pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Counts memory that the library holds.
     fn add(&self, holding: Holding, bytes: usize);
 
-    /// Ends what [`Self::add`] began.
+    /// Stops counting memory that was counted with [`Self::add`].
     fn release(&self, holding: Holding, bytes: usize);
 
     /// Returns whether the library should hold as little as it can. It then receives in small steps, or delivers
     /// held-back records early.
     fn is_scarce(&self, holding: Holding) -> bool;
 
-    /// Returns what a subscription or member must wait for before it queues another record, if anything.
+    /// Returns a future if a subscription or member must wait before it queues another record.
     fn pause(&self) -> Option<BoxFuture<'_, ()>>;
 
     /// Waits until there is room, and reserves it.
@@ -80,7 +80,7 @@ pub(crate) fn record_bytes(record: &RecordDetails) -> usize {
     RECORD_BYTES + texts.map(String::len).sum::<usize>()
 }
 
-/// Memory that counts until this value is dropped.
+/// Memory that counts towards a meter until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct HeldMemory {
     meter: Arc<dyn Meter>,

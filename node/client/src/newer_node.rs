@@ -28,7 +28,7 @@ impl Inner {
             if self.nodes.count() < 2 {
                 continue;
             }
-            // The box keeps the question out of the memory of every waiting reader.
+            // Boxing keeps this future from enlarging the future of every waiting reader.
             let check = |node| Box::pin(self.check_newest(node, pattern, key, is_shared));
             let Err(reason) = check(node).await else {
                 continue;

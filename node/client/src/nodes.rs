@@ -21,10 +21,10 @@ use crate::{
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
-    /// The turn of the call that revokes the lost connections for all calls that wait for this node.
+    /// Lets one call at a time revoke the lost connections, on behalf of all calls that wait for this node.
     pub(crate) revocation_turn: Semaphore,
     pub(crate) spare: IdleConnections,
-    /// The last answer to whether the node has the newest records, and its time. The lock is held during the question.
+    /// The result and time of the last check whether the node has the newest records. The lock is held during a check.
     pub(crate) has_newest: Mutex<Option<(Result<(), Reason>, Instant)>>,
     strong_reads: Link,
     local_reads: Link,

@@ -262,8 +262,8 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // An earlier attempt may have stored the message before its id expired or a right was lost.
-                        // It may also still arrive when its expectation is met.
+                        // An earlier attempt may have stored the message before its id expired or the user lost a right.
+                        // That attempt may also still arrive later, when the message's expectation is met.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

@@ -90,7 +90,8 @@ impl Origin {
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
-            // Topics from log format 1 name entry 0, although a node may have applied many entries without them.
+            // Topics from log format 1 report that they were created at entry 0, although a node may have applied many
+            // entries before they existed.
             None => seen > 0 && line.applied_index >= seen,
         })
     }

@@ -1,4 +1,5 @@
-//! A kept connection for commands that are safe to repeat, and that would delay others on a shared connection.
+//! A dedicated, reused connection for commands that are safe to repeat and would delay other commands on a shared
+//! connection.
 
 use tokio::time::{sleep, timeout};
 use wiber_protocol::line::Reply;
@@ -34,7 +35,7 @@ impl OwnConnection {
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, ReadError> {
         let (mut backoff, mut reasons) = (inner.backoff(), Reasons::default());
-        // A refusal is an answer, too, so it keeps the connection.
+        // A refusal is a complete answer, too, so the connection stays open.
         let definite = |line: &str| judge(line, &parse).map(Result::ok).transpose();
         let attempts = async {
             loop {

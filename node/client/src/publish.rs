@@ -443,7 +443,8 @@ fn too_large(text: &str) -> Option<u64> {
 }
 
 impl PublishError {
-    /// Such a refusal is certain also after a lost attempt, because a job goes with its queue.
+    /// Returns whether the job's queue does not exist. This refusal is certain even after an unanswered attempt, because
+    /// deleting a queue also deletes its jobs.
     pub(crate) fn lacks_queue(&self) -> bool {
         self.refusal() == Some(Refusal::NoQueue)
     }

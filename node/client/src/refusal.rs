@@ -1,5 +1,6 @@
-//! The causes of [`crate::PublishError::Rejected`] that a program can act on. They are no variants of [`crate::PublishError`], because
-//! programs match that enum exhaustively. The error's text is the node's answer, a colon and an explanation.
+//! The causes of [`crate::PublishError::Rejected`] that a program can act on. They are not variants of
+//! [`crate::PublishError`], because programs match that enum exhaustively. The error's text is the node's answer, a colon
+//! and an explanation.
 
 use wiber_protocol::line::Reply;
 

@@ -115,7 +115,7 @@ async fn exchange(
     loop {
         tokio::select! {
             biased;
-            // After an error, texts are lost. The receivers notice that by their numbers.
+            // An error means that texts were lost. The receivers notice the gap in the texts' numbers.
             line = outgoing.recv(), if unconfirmed < UNCONFIRMED => if let Ok(line) = line {
                 wire.queue_line(&line);
                 unconfirmed += 1;

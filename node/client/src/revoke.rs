@@ -16,7 +16,7 @@ impl Inner {
             return Ok(());
         }
         let until = until.min(Instant::now() + self.options.attempt_timeout);
-        // The box keeps this rare request out of the memory of every call.
+        // Boxing keeps this rare request from enlarging the future of every call.
         let revoked = Box::pin(timeout_at(until, self.revoke_at(node))).await;
         revoked.unwrap_or_else(|_| Err(Reason::no_answer_in_time()))
     }

@@ -87,7 +87,8 @@ impl Client {
         self.schedules_of(None).list().await
     }
 
-    /// Returns up to `limit` schedules behind the name `after`. A page has at most [`MAX_LISTED`], and fewer if they are large.
+    /// Returns up to `limit` schedules whose names sort after `after`. A page has at most [`MAX_LISTED`], and fewer if they
+    /// are large.
     pub async fn schedules_page(
         &self,
         after: Option<&str>,
@@ -98,8 +99,8 @@ impl Client {
 }
 
 impl QueueSchedules {
-    /// Creates or replaces a schedule. For a queue's handle, its topic must be that queue. The next run moves only if the
-    /// times change, and a pause goes on.
+    /// Creates or replaces a schedule. On a queue's handle, the schedule's topic must be that queue. The next run moves only
+    /// if the times change. A paused schedule stays paused.
     pub async fn set(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
         self.set_by(false, name, schedule).await
     }
@@ -126,7 +127,7 @@ impl QueueSchedules {
         let mut job = self
             .run_once(name, self.client.inner.outside.random_u64())
             .await?;
-        // Only an earlier attempt of this call can have had the token.
+        // The token is new, so a duplicate can only come from an earlier attempt of this call.
         job.duplicate = false;
         Ok(job)
     }

@@ -129,8 +129,8 @@ impl Subscribe {
         self
     }
 
-    /// Checks the subscription, and returns its topics, keys and start. Returns `None` for a table or an order, whose records
-    /// differ from those of other subscribers.
+    /// Checks the subscription, and returns its topics, keys and start. Returns `None` for a table or an ordered
+    /// subscription, because they do not deliver the same records as other subscriptions.
     #[doc(hidden)]
     pub fn shareable(&self) -> Result<Option<(Pattern, Option<Keys>, SubscribeStart)>, LineError> {
         let (pattern, keys) = self.parse()?;

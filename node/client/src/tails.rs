@@ -25,7 +25,7 @@ use crate::{
 /// A node allows 1,024 subscriptions on a connection. Beyond this number, another connection is opened.
 const TAILS_PER_TRUNK: usize = 1_000;
 
-/// The offsets of a topic at one moment, and what they refer to.
+/// The offsets of a topic at one moment, and the origin for which they are valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicEnd {
     /// The first offset that is not deleted.
@@ -59,7 +59,7 @@ pub enum TailEvent {
     Record(Box<RecordDetails>),
     /// The tail connects again by itself.
     Disconnected(Arc<str>),
-    /// The last event. Without a restart, the node has refused the tail, and an ordinary subscription tells why.
+    /// The last event. `None` means that the node refused the tail; an ordinary subscription would report the reason.
     Ended(Option<Restart>),
 }
 
@@ -102,8 +102,8 @@ impl Tails {
         self.client.dialer.cluster()
     }
 
-    /// Returns where a subscription to the new records of `topic` would start. If a majority answers in time, that is behind
-    /// every record that was acknowledged before the call.
+    /// Returns where a subscription to the new records of `topic` would start. If a majority answers in time, this position
+    /// is after every record that was acknowledged before the call.
     pub async fn end_of(&self, topic: &str) -> Result<TopicEnd, EndError> {
         check_topic(topic).map_err(|error| EndError::Refused(error.to_string()))?;
         let dropped = || EndError::Unavailable(ConnectionError::ClientDropped.to_string());
@@ -113,7 +113,8 @@ impl Tails {
         answered.await.map_err(|_| dropped())?
     }
 
-    /// Reads a page. Also returns the cluster and the topic's origin at the answering node, unless that is too old to tell.
+    /// Reads a page. Also returns the answering node's cluster and the topic's origin there, unless the node is too old to
+    /// report them.
     pub async fn page(
         &self,
         read: &Read,

@@ -69,7 +69,7 @@ impl Wire {
             (incoming, outgoing, is_shared) = client.outside.connect_reader(&node.spec).await?;
             Ok((incoming, outgoing))
         });
-        // The box keeps the greeting out of the memory of every waiting reader.
+        // Boxing keeps the handshake from enlarging the future of every waiting reader.
         let opened = Box::pin(client.dialer.open_with(connecting, &node.spec, used)).await;
         let Opened {
             incoming,
@@ -130,7 +130,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Like [`Self::queue`], for a line with its end.
+    /// Like [`Self::queue`], for a line that already has its line ending.
     pub(crate) fn queue_line(&mut self, line: &[u8]) {
         self.sender.queue(line);
     }

@@ -73,7 +73,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Also returns the length of the snapshot.
+    /// Decodes the header, and returns it with the length of the snapshot.
     pub fn decode(mut bytes: Bytes) -> Result<(Self, u64), BackupError> {
         if bytes.len() != HEADER_BYTES || !bytes.starts_with(MAGIC) {
             return Err(BackupError::NotABackup);

@@ -154,7 +154,8 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
     in_place::set_aside(&path, now_us)
 }
 
-/// Gives a node's folder in which root has written to the service: the owner of the folder, or else of the data root.
+/// Makes the service's user the owner of everything in a node's folder, after root has written there. That user is the owner
+/// of the folder, or else the owner of the data root.
 pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
     fn give(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {

@@ -198,7 +198,7 @@ impl Identity {
         Ok(files.replace(path, &self.to_json().map_err(io::Error::from)?)?)
     }
 
-    /// Writes the identity to `path` if the file has anything else. Returns whether it had.
+    /// Rewrites the file at `path` unless it contains exactly this identity. Returns whether the file was rewritten.
     pub fn scrub(&self, path: &Path, files: &dyn AtomicFiles) -> io::Result<bool> {
         rewrite_if_damaged(files, path, &self.to_json()?)
     }

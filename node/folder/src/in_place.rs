@@ -41,7 +41,7 @@ pub(crate) fn aside_path(folder: &Path, prefix: &str, now_us: i64) -> PathBuf {
     path(seconds)
 }
 
-/// Moves the data of a locked folder into a new subfolder, and returns that.
+/// Moves the data of a locked folder into a new subfolder, and returns the subfolder's path.
 pub(crate) fn set_aside(folder: &Path, now_us: i64) -> io::Result<PathBuf> {
     let (unfinished, aside) = (folder.join(SETTING_ASIDE), aside_path(folder, "", now_us));
     fs::create_dir_all(&unfinished).map_err(|e| at(&unfinished, "cannot create", &e))?;

@@ -12,8 +12,8 @@ use crate::atomic_file::AtomicFiles;
 /// A larger file is not searched for a flipped bit, because the time grows with the square of the size.
 const MAX_SEARCHED_BYTES: usize = 8 << 10;
 
-/// Writes `bytes` to `path` if the file is missing, unreadable or different. Returns whether it was. The caller must keep
-/// other writers of the file out.
+/// Writes `bytes` to `path` if the file is missing, unreadable or different. Returns whether the file was rewritten. The
+/// caller must ensure that nobody else writes the file meanwhile.
 pub fn rewrite_if_damaged(files: &dyn AtomicFiles, path: &Path, bytes: &[u8]) -> io::Result<bool> {
     if files
         .read(path)
@@ -24,8 +24,8 @@ pub fn rewrite_if_damaged(files: &dyn AtomicFiles, path: &Path, bytes: &[u8]) ->
     files.replace(path, bytes).map(|()| true)
 }
 
-/// Parses a file with a CRC-32C, in which one bit may be flipped. At this size, that checksum tells one flipped bit from two
-/// or three. Returns the error for the file as it is if no single bit explains it.
+/// Parses a file with a CRC-32C, and corrects one flipped bit. In such small files, the checksum distinguishes one flipped
+/// bit from two or three. If no single bit explains the damage, returns the error for the unchanged file.
 pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E>) -> Result<T, E> {
     parse(bytes).or_else(|error| {
         let mut tried = bytes.to_vec();
@@ -58,7 +58,7 @@ impl KeptFiles {
         }
     }
 
-    /// Writes each damaged file again, and returns its path or why that has failed. Blocks.
+    /// Rewrites each damaged file, and returns its path or the write error. Blocks the thread.
     pub fn scrub(&self) -> Vec<io::Result<PathBuf>> {
         let check = |(path, bytes): (&PathBuf, &Vec<u8>)| {
             let rewritten = rewrite_if_damaged(&*self.files, path, bytes);

@@ -37,8 +37,8 @@ impl LockedFolder {
         Ok(Some(Self { id, path, lock }))
     }
 
-    /// Moves the data away as `--rebuild` does, and returns its new place. The node keeps a folder with the same owner, and
-    /// with the backup that is unpacked there.
+    /// Moves the data away as `--rebuild` does, and returns its new path. The node's folder keeps its owner and the backup
+    /// that was unpacked in it.
     pub(crate) fn set_aside(&mut self, data_root: &Path, now_us: i64) -> anyhow::Result<Option<PathBuf>> {
         if in_place::data(&self.path)?.is_empty() {
             return Ok(None);
@@ -66,7 +66,7 @@ impl LockedFolder {
     }
 }
 
-/// Gives what root has made the owner of `model`.
+/// If this process runs as root, gives `path` the same owner as `model`.
 fn own_like(path: &Path, model: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

@@ -93,7 +93,7 @@ pub fn restore(
     let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new_folders: Vec<&Path> = data_root.ancestors().take_while(is_missing).collect();
     let target = data_root.join(&own.id);
-    // An existing folder can be a disk of its own.
+    // An existing folder may be on a separate disk.
     let (parent, partial, complete) = if locked.iter().any(|folder| folder.id == own.id) {
         (
             target.as_path(),

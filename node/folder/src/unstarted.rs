@@ -123,7 +123,7 @@ pub fn settle(
         };
         match settled {
             None => {}
-            // Another node of this data root was faster.
+            // Another node that shares this data root locked the restored folder first.
             Some(Err(error)) if matches!(error.downcast_ref(), Some(DataDirError::InUse { path, .. }) if *path == found.path) =>
                 {}
             Some(Err(_)) if !is_unused(&found.path) && !has_data(&folder, id) => return Ok(false),
@@ -166,11 +166,12 @@ impl Unstarted {
         };
         Ok(entries.flatten().find_map(|entry| {
             let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
-            // A folder with a dot is set aside or incomplete.
+            // A folder with a dot in its name is set aside or incomplete.
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // After a crash in `give_to`, the identity has this node's name already. The folder's own node reports damage.
+            // After a crash in `give_to`, the identity already has this node's name. A damaged identity is left for the
+            // folder's own node to report.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;
             let identity = load(&name).or_else(|| load(own))?;
             Some(Self {
@@ -182,7 +183,8 @@ impl Unstarted {
         }))
     }
 
-    /// Only the identity names the node, because the new cluster's first entry is written at the first start.
+    /// Hands the restored folder to the node `own`. Only the identity file contains the node's name, because the new
+    /// cluster's first entry is not written until the first start.
     fn give_to(
         &self,
         own: &NodeSpec,

@@ -39,7 +39,7 @@ pub struct Choice {
     pub is_majority: bool,
 }
 
-/// The addresses stand for no single cluster. The text names the cause and the way out.
+/// The error for addresses that do not stand for a single cluster. The text names the cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Doubt(String);
@@ -83,7 +83,7 @@ impl Census {
         census
     }
 
-    /// Returns those of `statuses` that may say who the members are: all but those of other clusters.
+    /// Returns the `statuses` whose lists of members can be trusted. Statuses from other clusters are left out.
     pub fn trusted<'a>(&self, statuses: &[&'a NodeStatus]) -> Result<Vec<&'a NodeStatus>, Doubt> {
         let chosen = self.choice()?.map(|choice| choice.cluster_id);
         let is_own = |status: &&NodeStatus| status.cluster_id.is_none_or(|id| Some(id.to_string()) == chosen);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A node lists at most this many connections of each kind, and this many subscriptions of each.
+/// A node lists at most this many connections of each kind, and `MAX_LISTED_SUBSCRIPTIONS` subscriptions of each connection.
 pub const MAX_LISTED_CLIENTS: usize = 200;
 pub const MAX_LISTED_SUBSCRIPTIONS: usize = 8;
 
@@ -12,9 +12,9 @@ pub struct NodeClients {
     pub node: String,
     /// Cluster time, in Unix milliseconds.
     pub at_ms: i64,
-    /// The number of connections, also of those that are not listed.
+    /// The number of connections, including unlisted ones.
     pub count: u64,
-    /// Those with the largest backlog and the most messages.
+    /// The connections with the largest backlog and the most messages.
     pub clients: Vec<ConnectedClient>,
 }
 

@@ -71,7 +71,7 @@ pub struct ConfigFile {
     /// Names that lead to any of the nodes, such as that of a load balancer.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// The id of the existing cluster. With it, nodes with empty data folders found no new one.
+    /// The id of the existing cluster. If it is set, nodes with empty data folders never form a new cluster.
     pub cluster_id: Option<String>,
 }
 
@@ -91,7 +91,7 @@ pub enum NetworkKind {
 #[serde(deny_unknown_fields)]
 pub struct NodeEntry {
     pub id: String,
-    /// The node's host name or IP address. The next two keys replace it where it does not fit.
+    /// The node's host name or IP address. `listen` and `advertise` can override it.
     pub host: String,
     pub port: u16,
     /// The address on which the node listens. With `0.0.0.0` or `::`, the node listens on all addresses of its machine.
@@ -111,7 +111,7 @@ pub struct NodeEntry {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NatsEntry {
-    /// Whether a node starts without those of its NATS ports that another program has.
+    /// Whether a node still starts if another program uses some of its NATS ports. The node then runs without those ports.
     pub optional: bool,
     /// The origins of the web pages that may connect to `nats_websocket`.
     pub origins: Vec<String>,
@@ -167,7 +167,7 @@ impl NodeEntry {
         }
     }
 
-    /// Returns the node's ports for NATS, each behind its key.
+    /// Returns the configuration key and the number of each of the node's NATS ports.
     fn nats_ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
         let ports = [
             ("nats", self.nats),

@@ -19,7 +19,7 @@ pub fn cause(job: &ListedJob) -> String {
         .as_ref()
         .or(job.error.as_ref())
         .map(|error| cause_line(error, None));
-    // The error of an earlier attempt says nothing about one that got no answer.
+    // If the last attempt got no answer, the error of an earlier attempt does not explain it.
     let cause = match (
         job.reason.as_deref(),
         error.as_deref().filter(|line| !line.is_empty()),
@@ -46,8 +46,8 @@ fn is_type(word: &str) -> bool {
     word.ends_with("Error") || word.ends_with("Exception")
 }
 
-/// Splits a cause into words with their separators. Returns each as it is, and with `#` for a number, an id or a mail address. The
-/// status of HTTP tells errors apart, so it stays.
+/// Splits a cause into words with their separators. Returns each word twice: unchanged, and with `#` in place of a number,
+/// an id or a mail address. An HTTP status is kept, because it tells errors apart.
 pub fn pieces(cause: &str) -> impl Iterator<Item = (&str, String)> {
     let (is_in_word, mut after_http) = (
         |letter: char| letter.is_alphanumeric() || "-_.@+".contains(letter),

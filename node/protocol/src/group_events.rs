@@ -11,7 +11,7 @@ use crate::{
 const MAX_EVENTS: usize = 24;
 /// Maximum number of offset ranges in an event. Further records are only counted.
 const MAX_RANGES: usize = 8;
-/// An event also takes the records to which the same happens within this time.
+/// If the same thing happens to further records within this time, they are merged into the existing event.
 const MERGE_MS: i64 = 2_000;
 
 /// A bounded list of events, oldest first.

@@ -159,7 +159,8 @@ impl GroupOp {
     }
 }
 
-/// Ends the name under which a NATS consumer is listed as a group. No group has such a name, because of the space.
+/// The suffix of the name under which a NATS consumer is listed as a group. No real group has such a name, because of the
+/// space.
 const NATS_SUFFIX: &str = " (NATS)";
 
 /// Returns the name under which a NATS consumer is listed as a group.

@@ -35,7 +35,8 @@ pub struct TopicGroups {
     pub delayed: u64,
     /// If the topic is a NATS stream, the subjects that it stores.
     pub nats_subjects: Option<Vec<String>>,
-    /// When some records were published: those at round distances from the newest, and the groups' oldest open ones.
+    /// The publish times of selected records: records at round distances from the newest one, and each group's oldest open
+    /// record.
     pub times: Vec<RecordTime>,
     /// The number of groups, including those that are left out.
     pub group_count: u64,
@@ -65,13 +66,14 @@ pub struct GroupSummary {
 }
 
 impl GroupSummary {
-    /// Returns the node's judgement, or else what the line tells if its `dead_letters` are the open ones.
+    /// Returns the progress that the node has reported. Otherwise derives it from the summary's other fields, and assumes
+    /// that all `dead_letters` are open.
     pub fn progress(&self) -> Cow<'_, Progress> {
         let of_line = || Cow::Owned(self.plain_progress(self.dead_letters));
         self.progress.as_deref().map_or_else(of_line, Cow::Borrowed)
     }
 
-    /// Returns what the line tells, for nodes that are too old to judge progress.
+    /// Derives the progress from the summary's other fields, for nodes that are too old to report it.
     pub fn plain_progress(&self, open_letters: u64) -> Progress {
         let harms = [
             (self.members == Some(0) && self.lag > 0).then_some(Harm::NoWorker),
@@ -162,7 +164,7 @@ pub struct GroupReport {
     /// Up to 100 keys whose later messages wait. Missing for the role `look`.
     #[serde(default)]
     pub locked: Vec<LockedKey>,
-    /// The number of all such keys.
+    /// The number of all keys whose later messages wait, including unlisted ones.
     #[serde(default)]
     pub locked_count: u64,
     /// The number of stored dead letters that are neither redriven nor dropped. For a NATS consumer that stores none, the
@@ -330,7 +332,7 @@ pub struct GroupList {
     pub trouble_count: u64,
     /// The number of groups that match the filter.
     pub matching: u64,
-    /// Up to 100 of them, the worst off first.
+    /// Up to 100 of the matching groups, the least healthy first.
     pub groups: Vec<ListedGroup>,
     /// The first 100 of the matching groups that a worker has deferred as a whole. Absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -349,7 +351,7 @@ pub struct DeferredGroup {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ListedGroup {
-    /// Its `dead_letters` are the `open_letters` of its report.
+    /// In this summary, `dead_letters` counts only the open dead letters, like `open_letters` in the group's report.
     pub summary: GroupSummary,
     pub parked_keys: u64,
     /// The rate of the topic.

@@ -31,9 +31,9 @@ pub const DEFAULT_KEEP_RESULT_MS: u64 = 3_600_000;
 
 /// Maximum length of the name of a job or a worker, of a unique name, a version and the kind of an error, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
-/// A longer error loses its middle.
+/// Maximum size of a job's error, in bytes. The middle of a longer error is cut out.
 pub const MAX_JOB_ERROR_BYTES: usize = 16 << 10;
-/// Priorities reach from the negative of this number up to it.
+/// The highest priority. The lowest is its negative.
 pub const MAX_PRIORITY: i8 = 2;
 /// Maximum number of waits of one connection. A further one is refused.
 pub const MAX_WAITS: usize = 65_536;
@@ -66,9 +66,11 @@ pub struct JobOptions {
     pub on_duplicate: OnDuplicate,
     /// A replacement is due at most this long after the first job of its series was enqueued.
     pub max_delay_ms: Option<u64>,
-    /// The default is the job's header `result-ttl-ms`, or else an hour. With 0, the job does not ask for its result.
+    /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
+    /// kept.
     pub keep_result_ms: Option<u64>,
-    /// Whether the job is answered like a message, so that a known id refuses its batch. It excludes `unique`.
+    /// Whether the job is answered like a plain message, so that a duplicate id fails its whole batch. Cannot be combined
+    /// with `unique`.
     pub is_sole: bool,
     /// Whether replacing another user's delayed job is refused, even with the right `manage`. It needs nodes of version 0.4.0.
     pub only_own: bool,
@@ -88,7 +90,8 @@ pub struct Enqueued {
     pub serial: Option<u64>,
 }
 
-/// A worker has this long to report a job that has died in a crash. The job is offered this often. Both belong to log format 5.
+/// A worker has this long to report a job that has died in a crash. The job is offered up to `CRASH_OFFERS` times. Both
+/// values are part of log format 5.
 pub const CRASH_CLAIM_MS: u64 = 60_000;
 pub const CRASH_OFFERS: u64 = 3;
 
@@ -96,7 +99,7 @@ pub const CRASH_OFFERS: u64 = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobRef {
     pub id: String,
-    /// Without it, the id names its newest job.
+    /// Without a serial, the id names the newest job with that id.
     pub serial: Option<u64>,
 }
 
@@ -106,7 +109,7 @@ pub struct JobRef {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JobStatus {
-    /// It waits for its time, or for the end of the job that has its unique name.
+    /// The job waits until it is due, or until another job with the same unique name has ended.
     Delayed,
     #[default]
     Waiting,
@@ -209,7 +212,7 @@ pub struct Attempt {
     pub worker: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_version: Option<String>,
-    /// The machine of the worker, if it has told that.
+    /// The worker's machine, if the worker has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_host: Option<String>,
     pub started_ms: i64,
@@ -247,7 +250,7 @@ pub struct JobRecord {
     pub state: JobStatus,
     /// The first attempt and the last ten, oldest first.
     pub attempts: Vec<Attempt>,
-    /// The result of a done job, if it has one and that is text.
+    /// The result of a done job, if the result is text.
     pub result: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_base64: Option<String>,
@@ -302,7 +305,7 @@ pub struct JobRecord {
     /// Whether the job's producer has asked for no result to be kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_no_result: bool,
-    /// Says why a job with steps does not get on, for example because the queue of its children has no worker.
+    /// Why a job with steps makes no progress, for example because the queue of its children has no worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
 }
@@ -328,7 +331,7 @@ pub struct JobFilter {
     pub until_ms: Option<u64>,
     /// The `next` of the previous answer.
     pub next: Option<String>,
-    /// Looks at no more jobs than this, but at least at one, and answers with a [`JobPage::scan`].
+    /// The maximum number of jobs to examine; at least one is always examined. If set, the answer has a [`JobPage::scan`].
     pub visits: Option<u64>,
 }
 
@@ -366,7 +369,7 @@ pub struct Steered {
     /// For a request that names one job: its state afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<JobStatus>,
-    /// For a request with a filter: continues the work, if that is not complete.
+    /// For a request with a filter that is not complete yet: the value with which the next request continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -381,7 +384,7 @@ pub struct WorkerInfo {
     pub host: Option<String>,
     /// The names of the queue's schedules that the worker declares.
     pub schedules: Vec<String>,
-    /// Whether the worker skips stored steps. Only then does it get jobs that have some.
+    /// Whether the worker skips stored steps. Only such a worker gets jobs that have stored steps.
     pub knows_steps: bool,
 }
 

@@ -35,7 +35,7 @@ pub enum JobOp {
     },
     /// The record also joins a queue's group or pulls from it, for this worker.
     Worker(Arc<WorkerInfo>),
-    /// The record is no message, but retries or cancels the jobs with these serials.
+    /// The record is not a message. It retries or cancels the jobs with these serials.
     Steer {
         steering: Steering,
         serials: Vec<u64>,
@@ -84,7 +84,7 @@ pub struct Terms {
     /// `None` in a cluster without users.
     pub user: Option<Arc<str>>,
     pub may_replace: Replaceable,
-    /// Whether the job has the outcomes of a message, so that a known id refuses its batch.
+    /// Whether the job has the outcomes of a plain message, so that a duplicate id fails its whole batch.
     pub is_sole: bool,
 }
 
@@ -95,7 +95,7 @@ pub struct Unique {
     pub max_delay_ms: Option<u64>,
 }
 
-/// What `apply` has decided about a [`JobOp`], if no outcome of a message says it.
+/// The outcomes of a [`JobOp`] that the outcomes of plain messages cannot express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobOutcome {
     Delayed {
@@ -109,7 +109,7 @@ pub enum JobOutcome {
     Kept {
         serial: u64,
     },
-    /// The job would replace that of another user.
+    /// The job would replace another user's job.
     NotOwner,
     /// The job has a priority, and its queue has `order: key`.
     PriorityInOrder,

@@ -18,7 +18,7 @@ pub const QUEUE_GROUP: &str = "workers";
 pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
 /// The results of a topic's jobs are in the topic whose name has this prefix.
 pub const RESULTS_PREFIX: &str = "results.";
-/// The headers of a result. They tell it from that of another group, or of an earlier job with the same id.
+/// The headers of a result. They distinguish it from the result of another group, or of an earlier job with the same id.
 pub const HEADER_JOB_GROUP: &str = "job-group";
 pub const HEADER_JOB_OFFSET: &str = "job-offset";
 /// The header of a record that stands for a result which could not be stored. Its value is the cause.
@@ -79,8 +79,8 @@ impl JobState {
     }
 }
 
-/// The number of a group's jobs in each state. The last three outlive the records. They begin again when the group is moved
-/// or its filter changes, and are 0 before log format 4.
+/// The number of a group's jobs in each state. `done`, `cancelled` and `lost` still count jobs whose records are deleted.
+/// These three are reset when the group is moved or its filter changes, and are 0 before log format 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobCounts {
@@ -120,8 +120,9 @@ pub struct JobQuery {
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
     pub after: u64,
-    /// Instead of `state` and `after`, the dead jobs in the order of their dead letters, from behind this offset of the dead-letter
-    /// topic on. This finds all of them, also those from before log format 4. [`JobList::next_after`] continues this field.
+    /// Lists the dead jobs in the order of their dead letters, starting after this offset of the dead-letter topic. It
+    /// replaces `state` and `after`, and also finds dead jobs from before log format 4. [`JobList::next_after`] has the
+    /// value for the next page.
     pub after_letter: Option<u64>,
     /// Only the jobs whose id, key, error or body contains this text, in any case of ASCII letters. A page may then be
     /// short or empty although more follow.
@@ -157,7 +158,7 @@ pub enum Whereabouts {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct JobList {
-    /// Of all jobs, not only the listed ones.
+    /// The counts of all jobs, not only the listed ones.
     pub counts: JobCounts,
     /// Done, cancelled and lost jobs are listed as far as the group remembers them.
     pub jobs: Vec<ListedJob>,
@@ -183,7 +184,8 @@ pub struct ListedJob {
     pub attempt: u64,
     /// The last error that a worker has reported.
     pub error: Option<String>,
-    /// The line of the error that names the cause. It is present only if the job's record knows better than `error`, which may be cut.
+    /// The line of the error that names the cause. Present only if the job's record has a better cause than `error`, which
+    /// may be truncated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
@@ -196,7 +198,7 @@ pub struct ListedJob {
     /// `not_acknowledged` or `deferred`.
     #[serde(default)]
     pub reason: Option<String>,
-    /// The first 200 characters of the body, with `…` if it is longer. `(binary)` stands for one that is no text.
+    /// The first 200 characters of the body, with `…` if it is longer. `(binary)` stands for a body that is not text.
     #[serde(default)]
     pub preview: Option<String>,
     /// When the record was published, or has become a dead letter, in milliseconds since the Unix epoch.
@@ -227,7 +229,7 @@ pub enum JobsToCancel {
     Key(String),
 }
 
-/// What waits with a deferred job.
+/// Which other jobs are held back together with a deferred job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -238,7 +240,7 @@ pub enum DeferScope {
     Job,
     /// All jobs of the group that do not run yet.
     Group,
-    /// Those of the job's lane. In a group without lanes, these are all.
+    /// The jobs in the same lane. In a group without lanes, this means all jobs.
     Lane,
 }
 
@@ -259,7 +261,7 @@ pub struct Queue {
     pub scheduled: u64,
     /// The number of members. Recent pulls count as one.
     pub workers: u64,
-    /// Done jobs leave only with `done`.
+    /// Done jobs are deleted only if this is `done`.
     pub retention: Retention,
     pub keep_done_ms: u64,
     #[serde(flatten)]
@@ -267,13 +269,14 @@ pub struct Queue {
     /// Whether this declaration has created the group.
     #[serde(default)]
     pub created: bool,
-    /// Says so if the topic is older than the queue and keeps its done jobs, or if a deleted group has left dead letters.
+    /// A notice for the user, present if the topic is older than the queue and keeps its done jobs, or if a deleted group
+    /// has left dead letters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
     /// Present while a `defer` holds back the whole queue: until when, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_until_ms: Option<i64>,
-    /// Present while ended jobs go early, because of a limit or a full disk: how long they really stay, in milliseconds.
+    /// How long ended jobs are really kept, in milliseconds. Present only while a limit or a full disk deletes them early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
     /// How many of the retrying jobs only sleep in a wait or a join.

@@ -6,7 +6,7 @@ use crate::settings::LanePolicy;
 
 /// The lane of the jobs without a key. In a group without lanes, it has all jobs.
 pub const NO_KEY_LANE: &str = "(none)";
-/// The lane that the further jobs share while a group has [`MAX_LANES`] lanes.
+/// The overflow lane, which the jobs of all further lanes share while a group has [`MAX_LANES`] lanes.
 pub const REST_LANE: &str = "(rest)";
 pub const MAX_LANES: usize = 100_000;
 /// Maximum number of a group's lanes that have settings of their own.
@@ -86,7 +86,7 @@ impl LaneWait {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LaneList {
-    /// Those that have jobs or settings of their own. A group without lanes and limits has none.
+    /// The lanes that have jobs or settings of their own. Empty for a group without lanes and limits.
     pub lanes: Vec<ListedLane>,
     /// The number of all these lanes, not only of the listed ones.
     pub lane_count: u64,
@@ -122,7 +122,7 @@ pub struct ListedLane {
     pub why: Option<LaneWait>,
     /// When a rate or a deferral lets it go on, in milliseconds since the Unix epoch.
     pub until_ms: Option<i64>,
-    /// Those in effect: the lane's own, or else the group's for every lane.
+    /// The settings in effect: the lane's own, or else the group's defaults for lanes.
     #[serde(flatten)]
     pub settings: LanePolicy,
 }

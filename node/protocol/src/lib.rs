@@ -48,7 +48,7 @@ pub mod upkeep;
 pub mod work;
 pub mod work_op;
 
-/// The version of Wiber's programs, which is that of the workspace. This crate has a version of its own.
+/// The version of Wiber's programs, which is the workspace's version. This crate has a version of its own.
 pub const VERSION: &str = "0.4.0";
 
 /// Returns what `--version` prints after the name of a program, such as `0.4.0 (05014e4e)`.

@@ -40,8 +40,8 @@ impl Members {
         voters.map(|line| line.member.id.as_str())
     }
 
-    /// Returns that there is no majority, and which voters do not answer. `None` if a majority answers, as far as the
-    /// answering node knows.
+    /// Returns a text that reports the lost majority and names the voters that do not answer. `None` if a majority answers,
+    /// as far as the answering node knows.
     pub fn lost_majority(&self) -> Option<String> {
         let is_silent = |line: &&MemberLine| line.member.voter && line.alive == Some(false);
         let silent = self.members.iter().filter(is_silent);

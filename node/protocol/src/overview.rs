@@ -14,7 +14,7 @@ use crate::{group_report::GroupSummary, line::TopicDetails};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TopicOrder {
-    /// Topics in trouble, then topics with groups, then busy topics. Without a filter, in families.
+    /// Topics in trouble, then topics with groups, then busy topics. Without a filter, the topics are grouped in families.
     #[default]
     Attention,
     Rate,
@@ -74,10 +74,10 @@ pub struct Overview {
     pub age_ms: u64,
     /// The number of topics that are full, or have dead letters, newly lost jobs or a group that does not keep up.
     pub trouble_count: u64,
-    /// How many of these are full.
+    /// How many of the topics in trouble are full.
     #[serde(default)]
     pub full_count: u64,
-    /// The worst of these topics.
+    /// The topics in the worst trouble.
     pub trouble: Vec<TopicRow>,
     /// The number of topics that match the filter.
     pub matching: u64,

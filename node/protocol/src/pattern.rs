@@ -84,7 +84,7 @@ impl Pattern {
 
     /// Returns whether the pattern matches the topic name.
     pub fn matches(&self, topic: &str) -> bool {
-        // Both begin at a part.
+        // `pattern` and `name` always begin at the start of a part.
         let (mut pattern, mut name) = (self.0.as_bytes(), topic.as_bytes());
         loop {
             (pattern, name) = match pattern {
@@ -103,8 +103,8 @@ impl Pattern {
         }
     }
 
-    /// Returns the most that [`Self::matches`] takes, in units of about three nanoseconds. Log format 4 limits the steps of
-    /// searches by it.
+    /// Returns an upper bound for the running time of [`Self::matches`], in units of about three nanoseconds. Log format 4
+    /// uses this cost to limit the steps of searches.
     pub fn cost(&self) -> u64 {
         16 + self.0.len() as u64
     }

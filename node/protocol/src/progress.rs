@@ -1,4 +1,4 @@
-//! How a group gets on with its jobs, and which of that needs a person (`docs/monitoring.md`).
+//! The progress of a group with its jobs, and the problems that need an operator (`docs/monitoring.md`).
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ pub enum Harm {
     Poison,
     /// Jobs wait, and none gets done.
     Stalled,
-    /// Jobs wait long, and will do so for a while.
+    /// Jobs have long waiting times, and this will last for a while.
     Behind,
     Dead,
 }
@@ -68,8 +68,7 @@ pub struct Progress {
     pub harms: Vec<Harm>,
     /// The further harms, which somebody has dismissed.
     pub dismissed: Vec<Harm>,
-    /// Its `lost` has only the jobs since the group's last 24 hours without a loss, and since the last dismissal. `done` and
-    /// `cancelled` are 0.
+    /// The job counts. `lost` is reset after 24 hours without a loss, and by a dismissal. `done` and `cancelled` are 0.
     pub counts: JobCounts,
     pub parked_keys: u64,
     /// How many of the retrying jobs only sleep, and how many of the waiting ones wait for the key of a sleeper. Neither does
@@ -78,7 +77,8 @@ pub struct Progress {
     pub behind_sleepers: u64,
     /// Whether jobs with steps could start, and the group's workers do not know steps.
     pub lacks_worker_for_steps: bool,
-    /// Over about five seconds. A failure is an attempt that was nacked or rejected, timed out or lost its worker.
+    /// The rates are measured over about five seconds. A failure is an attempt that was nacked or rejected, timed out or
+    /// lost its worker.
     pub done_per_s: f64,
     pub failed_per_s: f64,
     /// The share of failures among the attempts of about two minutes, from 0 to 1. It begins again after 20 successes in a row.
@@ -96,7 +96,7 @@ pub struct Progress {
     /// The offset of the job that has been running longest, and for how many milliseconds.
     pub longest_job: Option<u64>,
     pub longest_ms: u64,
-    /// Among the oldest jobs, the offset of the one with the most failed attempts, and their number.
+    /// Among the oldest jobs, the offset of the job with the most failed attempts, and the number of these attempts.
     pub most_failed_job: Option<u64>,
     pub most_failures: u64,
     /// In how many milliseconds the next retrying job is due.
@@ -117,7 +117,8 @@ impl Progress {
         }
     }
 
-    /// Returns a value that is higher for a group that is worse off: by its worst harm, and then by the jobs that suffer.
+    /// Returns a value that is higher for a less healthy group: first by its worst harm, and then by the number of affected
+    /// jobs.
     pub fn rank(&self) -> (usize, u64) {
         let JobCounts {
             waiting,

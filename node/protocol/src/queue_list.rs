@@ -128,7 +128,8 @@ pub struct QueueList {
     pub all: QueueTotals,
     /// The number of queues that match the filter.
     pub matching: u64,
-    /// Up to 100 of them, by their worst harm and then by name. A queue whose whole name is the filter comes first.
+    /// Up to 100 of the matching queues, sorted by their worst harm and then by name. A queue whose whole name is the filter
+    /// comes first.
     pub queues: Vec<QueueRow>,
     /// Whether the cluster keeps the records of jobs, which it does from log format 5 on.
     pub has_records: bool,

@@ -105,8 +105,8 @@ impl Record {
         self.body.len() + self.id.len() + headers.sum::<usize>() + group_op + self.extras().size_bytes()
     }
 
-    /// Returns the size that counts for a topic's `max_bytes`: that of the body. For a NATS message it is the size that
-    /// `nats-server` counts, with the subject, the block of headers and a fixed overhead.
+    /// Returns the size that counts towards a topic's `max_bytes`, normally the body's size. For a NATS message it is the
+    /// size that `nats-server` counts, with the subject, the block of headers and a fixed overhead.
     pub fn stored_bytes(&self) -> usize {
         const PER_MESSAGE: usize = 30;
         const PER_BLOCK: usize = 4;
@@ -126,7 +126,8 @@ impl Record {
         PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
     }
 
-    /// Returns the cluster time by which the log is roughly sorted. An imported or restored message was published before that.
+    /// Returns the cluster time at which the record arrived, by which the log is roughly sorted. An imported or restored
+    /// message has an earlier publish time.
     pub fn arrived_us(&self) -> i64 {
         match (&self.extras().restored, self.extras().imported()) {
             (Some(restored), _) => restored.arrived_us,

@@ -54,7 +54,7 @@ pub enum Standing {
 pub struct Begun {
     pub log_index: u64,
     pub clock_ms: u64,
-    /// How many records the topics had that the restore has deleted.
+    /// The number of records in the existing topics that the restore has deleted.
     pub replaced: u64,
 }
 

@@ -98,7 +98,8 @@ impl Sender {
 pub struct Revocation {
     /// See [`Sender::user`].
     pub user: u16,
-    /// Whether the user may delete records. A full disk then takes the revocation like the deletion that may wait for it.
+    /// Whether the user may delete records. If so, a full disk accepts the revocation as it would a deletion, because a
+    /// deletion may be waiting for the revocation.
     pub is_urgent: bool,
     pub names: Vec<ConnectionName>,
 }

@@ -104,7 +104,8 @@ pub struct ScheduleDetails {
     pub skipped: u64,
     /// The number of runs that the topic did not take.
     pub refused: u64,
-    /// Present if `cron` cannot mean what it gets. It says what the expression does, and how to write it instead.
+    /// Present if `cron` does something that its author cannot have intended. It says what the expression does, and how to
+    /// write it instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The name of the jobs. It is hidden like `text`.
@@ -296,7 +297,7 @@ pub enum ScheduleAction {
         revision: u64,
         plan: Plan,
     },
-    /// Like `Set`, but the schedule belongs to its queue, so those of other topics stay.
+    /// Like `Set`, but the schedule belongs to its queue, so schedules of the same name in other topics stay.
     SetInQueue {
         schedule: Arc<Schedule>,
         plan: Plan,

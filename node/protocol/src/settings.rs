@@ -70,7 +70,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// What a row may leave out.
+    /// The defaults for the fields that a row of a settings table leaves out.
     const BLANK: Self = Self {
         name: "",
         tag: 0,

@@ -170,8 +170,8 @@ pub struct NodeStatus {
     /// While the voters change, the old and the new ones: a commit needs a majority of both. Otherwise absent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voter_sets: Vec<Vec<RaftId>>,
-    /// Why this node takes part in nothing although it is in a cluster, for example because its log contradicts those
-    /// of a majority. `null` if it takes part.
+    /// Why this node is out of service although it is in a cluster, for example because its log contradicts the logs of a
+    /// majority. `null` if it is in service.
     #[serde(default)]
     pub out_of_service: Option<String>,
     /// The most recently written topics, the latest one first. There are at most [`STATUS_TOPICS`].
@@ -215,7 +215,8 @@ pub struct NodeStatus {
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
-    /// The ended jobs that the cluster keeps, from log format 5 on. Unlike those in `limits`, this limit refuses nothing.
+    /// The number of ended jobs that the cluster keeps, and its limit, from log format 5 on. Unlike the limits in `limits`,
+    /// this one never causes a refusal.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_jobs: Option<LimitUse>,

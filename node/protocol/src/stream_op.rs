@@ -47,7 +47,8 @@ pub struct StreamDefinition {
 pub struct StreamRules {
     /// Whether a message is deleted once no consumer needs it.
     pub by_interest: bool,
-    /// Whether the stream changes to ages by cluster time. A stream that is created in format 3 always has them.
+    /// Whether the stream switches to measuring message ages in cluster time. A stream that is created in format 3 always
+    /// uses cluster time.
     pub by_cluster_time: bool,
     /// Whether a subject gets a marker when its last message expires.
     pub has_markers: bool,
@@ -121,7 +122,7 @@ pub enum Ack {
     Retry(u64),
     /// The acknowledgement timeout begins again.
     InProgress,
-    /// This delivery attempt was counted, but its receiver had left. So it does not count.
+    /// Takes back this delivery attempt: it was counted, but its receiver had already left.
     Unsent(u64),
 }
 
@@ -159,7 +160,7 @@ pub enum StreamOp {
     DeleteMessage {
         offset: u64,
     },
-    /// Tells the cluster time, which is the time of its record. It needs log format 3.
+    /// Reports the current cluster time, through the timestamp of this change's record. Needs log format 3.
     Tick,
     /// Changes the consumer with this name.
     Consumer(String, ConsumerOp),
@@ -198,7 +199,7 @@ pub enum ConsumerOp {
 /// The older messages that a message replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollup {
-    /// Those that the message's subject matches.
+    /// The messages whose subjects match the new message's subject.
     Subject,
     All,
 }
@@ -213,13 +214,13 @@ pub struct StreamMessage {
     /// The message is stored only if the newest message of these subjects has this offset. 0 stands for no message.
     pub expect_subject: Option<(Pattern, u64)>,
     pub rollup: Option<Rollup>,
-    /// A message that has this needs log format 3.
+    /// A message with this field set needs log format 3.
     pub timing: Option<Box<Timing>>,
     /// Set if the record is a copy from another server. It then has that server's time.
     pub imported: Option<Imported>,
 }
 
-/// A reason to refuse a message or a change that only streams have.
+/// A stream-specific reason to refuse a message or a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamRefusal {
     /// The stream or the consumer has another revision than expected. The sender must read it again.

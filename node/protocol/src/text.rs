@@ -29,7 +29,7 @@ pub fn without_logins(message: &str) -> String {
         };
         let quotes = before.len() - before.trim_start_matches(['`', '\'', '"']).len();
         let (start, login) = before.split_at(before.find("://").map_or(quotes, |at| at + 3));
-        // In a URL, a token can stand alone. After the first slash, `@` is part of a path.
+        // In a URL, the login can be a token without a password. After the first slash, `@` is part of a path.
         match login.split_once('/') {
             None if start.ends_with("://") => {}
             found if found.map_or(login, |(first, _)| first).contains(':') => {}
@@ -91,7 +91,8 @@ impl Decoder {
         if guess.unit_bytes == 1 || !may_be_items {
             return false;
         }
-        // Text in UTF-16 would be items of one character each, and some of these only white space.
+        // If UTF-16 text were split at NUL bytes, each item would be one character, and some items would be only white
+        // space.
         let (high, (units, _)) = (usize::from(!guess.is_big_endian), start.as_chunks::<2>());
         let mut narrow = units.iter().filter(|unit| unit[high] == 0);
         narrow.clone().count() * 4 < units.len() * 3

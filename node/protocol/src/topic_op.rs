@@ -19,8 +19,8 @@ use crate::{
     wire, wire_with,
 };
 
-/// A topic whose name begins like this is a conversation. Its first message gives it settings, so that the cluster's
-/// `retention` does not apply.
+/// A topic whose name has this prefix is a conversation. The topic gets its own settings with its first message, so that the
+/// cluster's `retention` does not apply.
 pub const CONVERSATION_PREFIX: &str = "dm:";
 
 /// A change to a topic.
@@ -64,7 +64,7 @@ impl TopicAction {
     }
 }
 
-/// The style of values that are settings of a topic.
+/// Selects the encoding for values that are settings of a topic.
 struct OfTopic;
 
 wire! { Compact:

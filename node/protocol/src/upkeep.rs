@@ -82,7 +82,7 @@ pub struct ClusterLimits {
 /// that they hold while the nodes' files cannot be compared, and after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// `None` means no limit, like in the next field.
+    /// Here and in the next field, `None` means no limit.
     pub max_age_ms: Option<u64>,
     pub max_bytes: Option<u64>,
     pub max_message_bytes: u64,

@@ -27,9 +27,9 @@ pub const MAX_RECEIPT_BYTES: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Letters {
-    /// All of the group that are neither redriven nor dropped.
+    /// All dead letters of the group that are neither redriven nor dropped.
     All,
-    /// Those at these offsets of the dead-letter topic.
+    /// The dead letters at these offsets of the dead-letter topic.
     Offsets(Vec<u64>),
 }
 
@@ -63,7 +63,7 @@ pub enum LastAnswer {
     Acked,
     Nacked,
     Rejected,
-    /// Certainly none.
+    /// The node is certain that no answer has taken effect.
     Unanswered,
     /// The node does not know: the delivery is too old, or its group is gone.
     Unknown,

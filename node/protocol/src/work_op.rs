@@ -13,7 +13,7 @@ use crate::{
 /// A change to a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkOp {
-    /// The name under which the group is listed. So it can also name a NATS consumer.
+    /// The name under which the group is listed, which can also be the name of a NATS consumer.
     pub group: String,
     pub action: WorkAction,
 }
@@ -58,11 +58,12 @@ pub enum WorkAction {
     },
     /// Creates the topic and the group of a queue as far as they are missing, and changes the named settings.
     Declare(QueueChanges),
-    /// Like `Declare`, for settings that stand in the code of a program.
+    /// Like `Declare`, for settings that a program declares in its source code.
     DeclareBy(Declarer, QueueChanges),
-    /// Gives a worker the next job of a queue that has died without an answer. The outcome has its dead letter, or 0.
+    /// Lets a worker claim the queue's next job that died without a worker's answer. The outcome has the offset of the job's
+    /// dead letter, or 0.
     ClaimCrash,
-    /// Notes that a worker has told its application of the job with this dead letter.
+    /// Notes that a worker has reported a crashed job to its application. The dead letter identifies the job.
     CrashReported {
         letter: u64,
     },
@@ -80,7 +81,7 @@ pub enum WorkAction {
         lane: String,
         changes: LaneChanges,
     },
-    /// Replaces the harms that nobody wants to be shown.
+    /// Replaces the list of dismissed warnings (*harms*).
     Dismiss {
         harms: Vec<crate::progress::Harm>,
     },
@@ -94,7 +95,7 @@ pub struct Joiner {
     pub max_in_flight: u64,
     /// Maximum number of records that it receives in total.
     pub limit: u64,
-    /// Whether it extends its records, so that a timeout shows that it does not run.
+    /// Whether the member extends the deadlines of its records. If so, a timeout shows that the member has stopped running.
     pub extends: bool,
     pub address: Option<String>,
 }
@@ -104,7 +105,7 @@ pub struct Joiner {
 pub enum Parting {
     /// The client has left. Its node has sent the deliveries up to the number `sent`.
     Left { sent: u64 },
-    /// Like `Left`, but the node has ended the membership, or is lost. So no job is to blame.
+    /// Like `Left`, but the node has ended the membership or has failed, so the departure is not blamed on any job.
     Dismissed { sent: u64 },
     /// The connection ends, but the worker runs on. It keeps the deliveries up to the number `sent`, like a pull.
     Detached { sent: u64 },
@@ -118,12 +119,12 @@ pub struct Receipt {
     /// The id of the group. For a NATS consumer, the id's remainder by [`NATS_ID_MODULUS`].
     pub consumer: u64,
     pub offset: u64,
-    /// The number of the delivery among all of the group.
+    /// The sequence number of this delivery within the group.
     pub delivery: u64,
 }
 
-/// The reply subject of a NATS delivery has room for the consumer's id only in the nanoseconds of its time. Clients that
-/// round the time as a float still get the right microsecond below this number.
+/// The reply subject of a NATS delivery has room for the consumer's id only in the nanoseconds of its timestamp. If the
+/// nanoseconds stay below this number, clients that round the timestamp as a float still get the right microsecond.
 pub const NATS_ID_MODULUS: u64 = 251;
 
 /// What a worker says about a delivery.
@@ -176,7 +177,7 @@ pub enum WorkOutcome {
     /// The number of pulled, run or cancelled records or of marked dead letters, or the acknowledgement timeout of an extension.
     Done(u64),
     Created,
-    /// So many dead letters were marked before the group reached its limit of pending records.
+    /// The number of dead letters that were marked before the group reached its limit of pending records.
     Full(u64),
     /// An earlier finish with this receipt has stored the same messages.
     Repeated,
@@ -213,7 +214,7 @@ pub enum Expiry {
     Remade,
     #[error("this is no receipt of this group in this cluster")]
     Foreign,
-    /// Any answer but an extension has also freed the job's key.
+    /// The job was cancelled. Unless the answer was an extension, it has also freed the job's key.
     #[error("the job was cancelled")]
     Cancelled,
 }

@@ -15,7 +15,7 @@ use axum::{
 use wiber_net::names::bare;
 
 pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    // Probes come under the names of services and load balancers, and their answers are public.
+    // Health probes use the host names of services and load balancers, and the answers to probes are public.
     let is_probe = super::login::is_probe(&request);
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {

@@ -1,5 +1,5 @@
-//! Gives each request that can change something, and each backup, a line in the session's audit log. That goes by the
-//! method, so a new route needs nothing here but a name.
+//! Writes a line to the session's audit log for each backup and for each request that can change something. Requests are
+//! selected by HTTP method, so a new route only needs an action name here.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn action(method: &Method, path: &str) -> Option<&'static str> {
     Some(match path {
         "/backup" => "back up",
         _ if method.is_safe() => return None,
-        // The session logs the changes that these make.
+        // The session itself logs the changes that these routes make.
         "/nats/tail" | "/nats/request" | "/backup/news" | "/import" | "/restore" => return None,
         "/members" => "change members",
         "/switch-format" => "switch log format",
@@ -53,7 +53,7 @@ pub(super) async fn log(request: Request, next: Next) -> Response {
     let (head, mut body) = next.run(request).await.into_parts();
     let outcome = match head.status {
         status if status.is_success() => Outcome::Done(None),
-        // The leader may have begun before it was lost.
+        // The leader may have begun the change before it became unavailable.
         StatusCode::SERVICE_UNAVAILABLE if matches!(&*path, "/members" | "/clean" | "/clean/cancel") => {
             Outcome::Unknown
         }

@@ -34,7 +34,7 @@ use super::{Admin, login::Monitor};
 
 /// Maximum number of listeners of `/events`. At this limit, a new listener gets HTTP 503.
 pub(super) const MAX_LISTENERS: usize = 32;
-/// A change is reported when cluster time is next a multiple of this. A new role or term is reported at once.
+/// A change is reported at the next multiple of this interval in cluster time. A new role or term is reported at once.
 const BEAT_US: i64 = 100_000;
 /// Maximum time between two status documents. The ages and percentiles in a document change even if nothing happens.
 const STATUS_REFRESH: Duration = Duration::from_secs(1);

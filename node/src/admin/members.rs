@@ -216,7 +216,7 @@ enum ForwardResult {
     Lost,
 }
 
-/// Passes a request to `leader`, and waits for the answer as long as this node leads.
+/// Passes a request to `leader`, and waits for the answer as long as that node remains the leader.
 async fn pass_on(
     leader: &NodeSpec,
     request: &ChangeRequest,

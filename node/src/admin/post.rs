@@ -38,7 +38,7 @@ pub(super) async fn large_json_body(
     .await
 }
 
-/// Browsers need another site's permission for this type, too.
+/// As with JSON, browsers send this content type to another site only with that site's permission.
 pub(super) async fn binary_body(
     headers: &HeaderMap,
     body: Body,

@@ -28,7 +28,7 @@ pub(super) async fn handle(
             _ => {}
         }
     }
-    // Thousands of topics and the files of `/proc` would delay the publishes on this thread.
+    // Rendering thousands of topics and reading the files of `/proc` would delay the publishes on this thread.
     let rendered = tokio::task::spawn_blocking(move || {
         let mut status = if all_topics {
             report.status_with_all_topics()

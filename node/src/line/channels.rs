@@ -14,7 +14,7 @@ use crate::socket::{Input, Output};
 /// Maximum number of channels of one user, or of one address without a login. A further one gets `ERR unavailable` and is
 /// closed.
 const MAX_OWN_CHANNELS: usize = 16_384;
-/// The same for all clients together.
+/// Maximum number of channels of all clients together. A further one gets `ERR unavailable` and is closed.
 const MAX_CHANNELS: usize = 2 * MAX_OWN_CHANNELS;
 
 /// The open channels of all connections. Each one holds a clone of its owner's token.

@@ -99,7 +99,7 @@ enum Awaited {
     Message(Message),
     /// A `DONE`, with the number of the messages that follow it.
     Result(Finish, Option<usize>),
-    /// The same for a `STEP`.
+    /// A `STEP`, with the number of the messages that follow it.
     Value(Box<StepWrite>, usize),
 }
 
@@ -113,7 +113,7 @@ struct Reader<'a> {
     turn_bytes: usize,
     awaited: Option<Awaited>,
     batch: Option<OpenBatch>,
-    /// The batches in the writer. If there are any, it has no other records.
+    /// The batches in the writer. While the writer holds batches, it holds no other records.
     heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,

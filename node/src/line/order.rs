@@ -24,11 +24,11 @@ const MAX_PENDING_EFFECTS: usize = 512;
 /// A command whose effect may come later than that of a following write.
 #[derive(PartialEq, Eq)]
 pub(super) enum PendingEffect {
-    /// Any write may change its result.
+    /// A command whose result any write may change.
     Any,
     /// A pull that may wait.
     Pull,
-    /// It concerns only the delivery of the record at this offset.
+    /// A command that concerns only the delivery of the record at this offset.
     Delivery(u64),
     /// A rejection, whose dead letter is stored by a later entry.
     Reject,
@@ -156,7 +156,7 @@ struct Position {
     answered: u64,
     /// Whether the next reply is a pull that waits for records.
     is_waiting: bool,
-    /// The reply up to which a write needs the answers.
+    /// The number of the last reply that a write is waiting for.
     needed: u64,
 }
 
@@ -186,7 +186,7 @@ impl Progress {
 #[derive(Clone, Copy)]
 pub(super) struct AwaitedReplies {
     last: u64,
-    /// The last one that is no waiting pull.
+    /// The last awaited reply that is not a waiting pull.
     needed: u64,
 }
 
@@ -245,7 +245,7 @@ impl<'a> Order<'a> {
         (!obstacle.is_passed(&at)).then_some(obstacle)
     }
 
-    /// Waits for an obstacle, whose replies the responder must have by now.
+    /// Waits until the replies in `obstacle` no longer block a write. They must already have been passed to the responder.
     pub(super) async fn pass(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.is_passed(at)).await;

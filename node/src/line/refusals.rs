@@ -1,4 +1,4 @@
-//! Words the errors of the session as `ERR` lines.
+//! Formats the session's errors as `ERR` lines.
 
 use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{

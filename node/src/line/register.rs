@@ -14,7 +14,7 @@ pub(super) struct ConnectionList {
     open: BTreeMap<u64, (Arc<Mutex<ConnectedClient>>, Arc<Account>)>,
 }
 
-/// Lists a connection until it is dropped.
+/// Keeps a connection in the list of clients until this value is dropped.
 pub(super) struct ListedConnection {
     clients: Arc<Clients>,
     id: u64,

@@ -53,8 +53,8 @@ const PENDING_PAGES: usize = 2;
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
 
-/// The place of a batch's first record in its submission, and the number of its messages. The answer to the `BATCH` line
-/// goes there.
+/// `(position of a batch's first record in its submission, number of messages in the batch)`. The answer to the `BATCH` line
+/// is written at that position.
 pub(super) type BatchStart = (usize, u64);
 
 /// What the responder has to answer next.
@@ -131,7 +131,7 @@ pub(super) async fn run(
     };
     let finished = tokio::select! {
         biased;
-        // The client then looks for another node. Clients that connect after that are told the reason.
+        // Disconnect, so that the client looks for another node. Clients that connect later are told the reason.
         () = rare(session.await_end_of_service()) => Err(Disconnected),
         finished = responder.answer_all(replies, deliveries) => finished,
         () = rare(account.disconnected()) => Err(Disconnected),
@@ -370,8 +370,8 @@ impl Responder<'_> {
         }
     }
 
-    /// One commit answers a member's acknowledgement and gives it the next job, but in different tasks. This lets the other task
-    /// run, so that both go out in one write.
+    /// Yields, so that the answer to a member's acknowledgement and the member's next job go out in one write. Both result
+    /// from one commit, but different tasks produce them.
     async fn await_other_half(&mut self) {
         if std::mem::take(&mut self.awaits_half) {
             tokio::task::yield_now().await;

@@ -1,7 +1,7 @@
 //! Tells NATS clients that this is the wrong port.
 //!
-//! Most of them wait for the server to speak first. The node must not, because an idle client of its own would take the
-//! line for its first answer. So a client that gives up without a word leaves the hint in the log.
+//! Most NATS clients wait for the server's greeting. The node must not send one, because an idle Wiber client would mistake
+//! it for its first answer. So the node logs a hint when a client disconnects without sending anything.
 
 use std::{sync::LazyLock, time::Duration};
 
@@ -35,7 +35,7 @@ pub(super) fn nats_refusal(session: &Session) -> Vec<u8> {
     format!("-ERR '{}'\r\n", hint(session)).into_bytes()
 }
 
-/// Waits a while for the client to speak, and logs the hint if it leaves instead.
+/// Waits a while for the client's first byte, and logs the wrong-port hint if the client disconnects instead.
 pub(super) async fn await_first_byte(socket: &TcpStream, session: &Session) {
     static LOGGED: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
     let (began, address) = (Instant::now(), socket.peer_addr());

@@ -45,8 +45,8 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next
-    /// records. With `order`, holds each record back for so long, to sort the records by publish time.
+    /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next records.
+    /// If `order` is set, holds each record back for that duration, to sort the records by publish time.
     pub(super) async fn run(self, cursor: Following, order: Option<Duration>) {
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
@@ -116,7 +116,8 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    // A member whose machine has vanished would use up the attempts of its jobs.
+                    // After a redelivery, mark the member's machine as suspect. If the machine has vanished, the member
+                    // would use up the attempts of its jobs.
                     if let Some(address) = address.filter(|_| feed.has_redelivered()) {
                         self.clients.machines.suspect(address);
                     }
@@ -146,13 +147,15 @@ impl Subscription {
         let line = match end {
             MembershipEnd::NotLeader => ended(Ended::NotLeader),
             MembershipEnd::NoSuchGroup => ended(Ended::NoSuchGroup),
-            // `Ended` is exhaustive, and only members of `WORK` get this line.
+            // The line is formatted here, because the enum `Ended` is exhaustive and cannot gain a variant. Only members
+            // that joined with `WORK` get this line.
             MembershipEnd::TimedOut => format!("ENDED {topic} timed_out\n").into_bytes(),
         };
         self.deliver(Some(line.into()), true).await
     }
 
-    /// Sends the ends of the jobs that the client waits for. If this node cannot, it closes the connection, so that the client waits at another one.
+    /// Tells the client when the jobs that it waits for have ended. If this node cannot do so, it closes the connection, so
+    /// that the client waits at another node.
     pub(super) async fn run_waits(self, waits: Arc<JobWaits>) -> Option<()> {
         let sending = async {
             loop {

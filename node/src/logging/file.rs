@@ -13,7 +13,8 @@ use wiber_folder::atomic_file::at;
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// The number of full log files that are kept in addition to the current one.
 const KEPT_FILES: u32 = 3;
-/// So much space is reserved behind the end of the file. A full disk is when operators delete, and each deletion has a line.
+/// The disk space that is reserved beyond the end of the file. Operators delete data when the disk is full, and each
+/// deletion must still be logged.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// A log file that is rotated when it is full.

@@ -163,7 +163,7 @@ impl Reader<'_> {
             if received.is_empty() {
                 received = BytesMut::new();
             } else if received.len() >= READ_BYTES && large_input.is_none() {
-                // A stranger must not use up the permits.
+                // Log in first, so that an unauthenticated client cannot use up the permits.
                 Box::pin(self.log_in(Login::None)).await?;
                 let permit = node.input().for_large_input(node.max_message_bytes()).await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));

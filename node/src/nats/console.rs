@@ -117,7 +117,7 @@ impl Listener {
         })
     }
 
-    /// Returns the waiting messages, and allows as many new ones.
+    /// Returns the waiting messages, and makes room for the same number of new messages.
     fn take(&mut self) -> NatsMessages {
         let mut router = self.hub.router.lock();
         let output = std::iter::from_fn(|| self.outbox.take())
@@ -141,7 +141,7 @@ impl Drop for Listener {
 }
 
 impl Port {
-    /// Returns the number of clients, and the busiest ones. The report proves the right to see them.
+    /// Returns the number of clients, and the busiest clients. The `Report` argument proves that the caller may see them.
     pub(crate) fn connected(&self, _: &Report) -> (usize, Vec<ConnectedClient>) {
         let router = self.hub.router.lock();
         let mut all: Vec<_> = router.clients().collect();

@@ -49,7 +49,8 @@ impl Port {
                 }
             };
             let told = presences.borrow_and_update().clone();
-            // A node that has not spoken yet, or runs an earlier release, is taken from `cluster.yaml`.
+            // Use the entry in `cluster.yaml` for a node that has not announced its presence yet, or that runs an earlier
+            // release.
             let known = members.iter().filter_map(|(id, member)| {
                 let presence = told.get(id).or(self.info.configured.get(&member.name))?;
                 Some((

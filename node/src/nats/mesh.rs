@@ -36,9 +36,10 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of empty frames that an idle end sends within [`wiber_broker::Timings::silence`].
 const BEATS: u32 = 3;
-/// The first frame of an accepting node that knows `TO`, `WEIGHT` and `NODE`. That of an earlier release is empty.
+/// The first frame that an accepting node sends if it supports `TO`, `WEIGHT` and `NODE`. A node of an earlier release sends
+/// an empty first frame.
 const EXTENDED: &[u8] = b"+";
-/// The same of a node that also takes the largest messages.
+/// Like `EXTENDED`, for a node that also accepts the largest messages.
 const TAKES_LARGE: &[u8] = b"++";
 
 const REPLACED: &str = "the other node has opened a newer connection";

@@ -158,7 +158,7 @@ fn number<T: std::str::FromStr>(field: &str) -> Result<T, Violation> {
     field.parse().map_err(|_| Violation::Unknown)
 }
 
-/// Writes the control line. With a `sid` it delivers the message to a client, without one to another node.
+/// Writes the control line. With a `sid`, the line is for a client. Without one, it is for another node.
 pub(super) fn write_line(message: &Message<'_>, sid: Option<&str>, out: &mut Vec<u8>) {
     if message.header_bytes > 0 {
         out.push(b'H');

@@ -39,7 +39,8 @@ pub(super) const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 const TURN_WORK_BYTES: usize = 2 << 20;
 const COPY_WORK_BYTES: usize = 256;
 
-/// A queue group with this prefix only watches. It gets copies, but is no responder and keeps no pull open.
+/// A queue group with this prefix is an observer. It gets copies of messages, but does not count as a responder and does not
+/// keep a pull open.
 pub(super) const OBSERVER: &str = "$OBSERVER.";
 
 /// Identifies the connection of a client, or one on which another node sends.
@@ -67,7 +68,7 @@ pub(super) struct Options {
     pub headers: bool,
     /// Whether a request without subscribers gets the status 503.
     pub no_responders: bool,
-    /// From 1 on, the client takes further `INFO` lines.
+    /// The protocol version. From version 1 on, the client accepts further `INFO` lines.
     pub protocol: i64,
 }
 
@@ -129,14 +130,14 @@ pub(super) struct Router {
     subscribers: PatternMap<BTreeMap<Arc<str>, Subscribers>>,
     connections: BTreeMap<ConnectionId, Connection>,
     links: Links,
-    /// Who is told when a client unsubscribes from a subject.
+    /// The watchers to notify when a client unsubscribes from a subject.
     watches: BTreeMap<Watch, Arc<Notify>>,
     /// The other nodes that deliver for a push consumer in place of this one, if they have a subscriber, too.
     pub seniors: BTreeSet<RaftId>,
     pub is_leader: bool,
     /// The subjects of the streams.
     pub stored: PatternMap<()>,
-    /// The node's own messages to these subjects. Each follows an [`super::op::Op::To`].
+    /// The node's own messages to the subjects in `stored`. Each message is preceded by an [`super::op::Op::To`].
     pub sink: Arc<Outbox>,
     /// The traffic of the clients that have left, and their number.
     past: (Traffic, u64),
@@ -178,7 +179,8 @@ impl Router {
         )
     }
 
-    /// Adds a connection on which another node sends. Removes its earlier one, whose messages would arrive out of order.
+    /// Adds a connection on which another node sends. Removes that node's earlier connection, whose messages would arrive
+    /// out of order.
     pub(super) fn add_node(&mut self, node: RaftId) -> ConnectionId {
         let is_earlier =
             |(_, known): &(_, &Connection)| matches!(known.party, RemoteEnd::Node(other) if other == node);

@@ -40,7 +40,7 @@ use crate::{
 /// Maximum size of the HTTP request. A larger one is refused.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 const BUFFER_BYTES: usize = 16 << 10;
-/// Section 5.5.
+/// Maximum payload of a control frame (RFC 6455, section 5.5).
 const MAX_CONTROL_BYTES: u64 = 125;
 
 impl Port {
@@ -159,7 +159,8 @@ fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) 
     Ok(text)
 }
 
-/// Some programs name the port itself as their origin. No web page has that origin, unless it has redirected its own name.
+/// Some programs send the address of this port as their origin. A web page can have that origin only by pointing its own
+/// host name at this node (DNS rebinding).
 fn is_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
     let name = host
         .rsplit_once(':')

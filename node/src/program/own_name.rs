@@ -1,4 +1,4 @@
-//! Waits until the node's name leads to this machine. After a boot, and in a new container, that can take a while.
+//! Waits until the node's host name resolves to this machine. After a boot, and in a new container, that can take a while.
 
 use std::{net::TcpListener, time::Duration};
 

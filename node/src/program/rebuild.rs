@@ -62,7 +62,7 @@ fn nobody_has_data(id: &str) -> anyhow::Error {
     )
 }
 
-/// Returns an error if `raft_id` is a voter, and the `running` nodes of its cluster are no majority of the voters.
+/// Returns an error if `raft_id` is a voter, and the `running` nodes of its cluster do not form a majority of the voters.
 fn refuse_needed(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::Result<()> {
     let live: Vec<&NodeStatus> = running.iter().collect();
     let Some(members) = MemberList::newest(&live, &[]) else {

@@ -12,11 +12,11 @@ use crate::nats;
 const DRAIN_TIME: Duration = Duration::from_secs(10);
 /// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
 const NOTICE_TIME: Duration = Duration::from_millis(50);
-/// How long a process that should end waits for threads that the disk holds.
+/// How long an exiting process waits for threads that are blocked on the disk.
 const EXIT_TIME: Duration = Duration::from_secs(3);
 const DRAIN: &str = "SIGUSR2";
 
-/// Once this value was made, the signals wait for [`Self::next`].
+/// Once this value exists, incoming signals are held until [`Self::next`] returns them.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,

@@ -15,14 +15,15 @@ use tokio::{
     sync::oneshot,
 };
 
-/// An idle thread of the blocking pool ends after this time. The pool uses its threads in turn, so with Tokio's ten seconds
-/// a few calls a second would keep all threads of the largest burst alive, each with megabytes of the allocator's.
+/// An idle thread of the blocking pool ends after this time. The pool uses its threads in turn. So with Tokio's default of
+/// ten seconds, a few calls a second would keep all threads of the largest burst alive, and each thread holds megabytes of
+/// allocator memory.
 const IDLE_THREAD_LIFE: Duration = Duration::from_millis(100);
 
 /// Dropping this value drops all tasks, and waits for blocking work.
 pub(super) struct Threads {
     pub handle: Handle,
-    /// The thread that owns the runtime, and the channel whose end stops it.
+    /// The thread that owns the runtime, and a sender that stops the thread when dropped.
     owner: Option<(JoinHandle<()>, oneshot::Sender<()>)>,
 }
 

@@ -72,7 +72,7 @@ pub(crate) struct Caller {
     is_tls: bool,
     /// The certificates of a node.
     chain: Option<Arc<Chain>>,
-    /// What has given the caller its last rights.
+    /// How the caller obtained its most recent rights.
     admitted_by: Arc<Mutex<Option<AdmittedBy>>>,
     /// Cancelled when the caller has got rights for the first time.
     authenticated: CancellationToken,
@@ -124,7 +124,7 @@ impl Caller {
             AdmittedBy::Guest(account) | AdmittedBy::Login(account) => account.rights(),
         };
         *self.admitted_by.lock() = Some(admitted_by);
-        // The rules can change during a slow hash.
+        // The rules may have changed while a slow password hash was being computed.
         if self.is_revoked() {
             return Err(Unauthorized::WrongLogin);
         }
@@ -389,7 +389,7 @@ async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.flush().await
 }
 
-/// Reads until the client closes the connection. An error means the same.
+/// Reads until the client closes the connection. A read error counts as a close.
 async fn discard(stream: Stream) {
     drop(tokio::io::copy(&mut stream.take(MAX_DISCARDED_BYTES), &mut tokio::io::sink()).await);
 }

@@ -1,7 +1,7 @@
 //! Checks passwords and tokens.
 //!
-//! A slow hash must not let strangers occupy the node. So one is computed at a time, on a thread of its own, and none once
-//! the user's right password is known.
+//! Unauthenticated clients must not be able to overload the node with slow hashes. So only one slow hash is computed at a
+//! time, on a separate thread. Once a user's correct password is known, that user's logins need no slow hash.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -19,13 +19,14 @@ use wiber_protocol::config::UserEntry;
 
 /// If any password has a slow hash, a refusal takes at least this long.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-/// A token names no user, so its first login can take one slow hash for each of these. Clients wait two seconds.
+/// Maximum number of tokens with a slow hash. A token does not name its user, so a first login may compute one slow hash for
+/// each such token. Clients wait only two seconds.
 const MAX_SLOW_TOKENS: usize = 3;
 
 /// What a client has sent to log in.
 pub(crate) enum Login {
     None,
-    /// Without a value, the name or the password was malformed.
+    /// `None` if the name or the password was malformed.
     Password(Option<Credentials>),
     Token(String),
 }
@@ -168,7 +169,7 @@ impl Users {
             return Some(is_right);
         }
         let (account, turn) = (account.clone(), self.turn.clone().acquire_owned().await.ok()?);
-        // The thread keeps the turn, because it runs on if the client is disconnected.
+        // The thread holds the permit, because the hashing continues even if the client is disconnected.
         let (is_right, _) = runtime::blocking(move || (account.verify(&credentials), turn))
             .await
             .ok()?;

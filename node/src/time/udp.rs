@@ -104,7 +104,7 @@ impl UdpProbes {
     }
 }
 
-/// Returns `to` as a socket at `own` must write it, or `None` if that has another IP family.
+/// Returns `to` in the form that a socket bound to `own` needs, or `None` if the socket's IP family cannot reach `to`.
 fn destination(own: SocketAddr, to: SocketAddr) -> Option<SocketAddr> {
     match (own.ip(), to.ip()) {
         (IpAddr::V6(own), IpAddr::V4(ip)) if own.is_unspecified() => {

@@ -5,7 +5,7 @@
 
 use crate::Invariant;
 
-/// Whether the state checks its own consistency while it works. The build of `./dev run` and of the tests does.
+/// Whether the state checks its own consistency while it works. True in the builds for `./dev run` and for the tests.
 pub(crate) const CHECKS_ITSELF: bool = cfg!(any(test, feature = "mutants"));
 
 /// Declares [`Mutant`], and lists its variants with their comments for the simulator's `--help`.
@@ -75,7 +75,7 @@ mutants! {
     HungDiskUnnoticed,
     /// A leader whose disk hangs goes on sending heartbeats.
     HungLeaderStays,
-    /// A leader that cannot save a new term on its full disk claims to lead beside its successor.
+    /// A leader that cannot save a new term on its full disk keeps claiming leadership although it has a successor.
     FullLeaderStays,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
@@ -219,7 +219,7 @@ mutants! {
     SuccessorNotHeld,
     /// A job that replaces a running job keeps waiting after the running job has ended.
     SuccessorNeverDue,
-    /// A cancellation forgets that it asks to kill the handler's process.
+    /// A cancellation loses its request to kill the handler's process.
     KillForgotten,
     /// A program's first use of a queue overwrites the operator's settings with those in the program's code.
     StartUndoesOperator,
@@ -267,11 +267,11 @@ mutants! {
     SleeperKeepsKey,
     /// The retry of a parent ignores which join has caused its failure.
     FailedJoinStaysClosed,
-    /// A retried parent does not run the children again whose results are missing.
+    /// A retried parent does not rerun the children whose results are missing.
     MissingResultNotRenewed,
     /// A job that a step enqueues under its own job's unique name is dropped as a duplicate.
     StepSuccessorDropped,
-    /// A child that has asked for no result keeps none for its parent.
+    /// A child job that was enqueued without asking for a result does not keep its result for its parent.
     ChildKeepsNoResult,
     /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
     ParkedJobLosesName,
@@ -283,7 +283,7 @@ mutants! {
     ChildDisplacesParent,
     /// A join ends only when its parent runs again.
     JoinEndsLate,
-    /// A full disk drops the result of a child as soon as any other.
+    /// On a full disk, a child's result is dropped as early as any other result, although the parent waits for it.
     AwaitedResultGoesFirst,
     /// A dead job frees its key in spite of `on_exhausted: hold`.
     DeadJobFreesKey,
@@ -335,8 +335,8 @@ pub(crate) use switch::has_tiny_steps;
 #[cfg(any(test, feature = "mutants"))]
 pub use switch::{break_promise, use_tiny_steps};
 
-/// Panics if the batch has a record of the topic that `WIBER_MUTANT_PANIC_TOPIC` names. A variable turns this bug on,
-/// because its test needs real processes.
+/// Panics if the batch has a record of the topic that `WIBER_MUTANT_PANIC_TOPIC` names. An environment variable turns this
+/// bug on, because its test needs real processes.
 #[cfg(feature = "mutants")]
 pub(crate) fn panic_if_asked(batch: &wiber_protocol::record::Batch) {
     static TOPIC: std::sync::LazyLock<Option<String>> =

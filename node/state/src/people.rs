@@ -29,7 +29,8 @@ fn hashes(topic: &str) -> impl Iterator<Item = u64> {
 }
 
 impl People {
-    /// Builds the index of these topics and their last log entries at once, which is faster and denser than updates.
+    /// Builds the index from `(topic, last log index)` pairs in one go. That is faster and takes less memory than one update
+    /// per topic.
     pub(crate) fn of<'a>(topics: impl Iterator<Item = (&'a Arc<str>, u64)>) -> Self {
         let entries = topics
             .flat_map(|(topic, at)| hashes(topic).map(move |person| (person, Reverse(at), topic.clone())));
@@ -41,7 +42,7 @@ impl People {
         if old == new {
             return;
         }
-        // Each log entry has its own copy of the name. Keeping the first copy shares it with the map of topics.
+        // Each log entry has its own copy of the topic's name. Keep the first copy, which is shared with the map of topics.
         let mut name = topic.clone();
         for person in hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {
@@ -51,8 +52,8 @@ impl People {
         }
     }
 
-    /// Returns the last log entry and the topic of each conversation behind `after`. Another person's name can have the same
-    /// hash, so the caller checks the names.
+    /// Returns `(last log index, topic)` for each conversation that sorts after `after`. Another person's name can have the
+    /// same hash, so the caller must check the names.
     pub fn candidates(
         &self,
         person: &str,

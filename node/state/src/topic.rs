@@ -50,7 +50,7 @@ struct Span {
 /// The state of one topic.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
-    /// The offset of the newest record, even if that is deleted. 0 before the first record.
+    /// The offset of the newest record, even if the record was deleted. 0 before the first record.
     pub high_watermark: u64,
     /// All records below this offset are deleted. Replacing a key's record, or expiring a record by its own time to
     /// live, only leaves a gap. This offset does not move then, so no subscription ends because of such a deletion.

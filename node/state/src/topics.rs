@@ -22,7 +22,7 @@ use crate::{Invariant, People, Table, Topic, invariant::Checked, trims::RecentTr
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
 pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Returns whether a topic is one of Wiber's own, which no listing and no pattern shows.
+/// Returns whether a topic is internal to Wiber. Listings and patterns leave out such topics.
 pub fn is_hidden(topic: &str) -> bool {
     topic == NOTES_TOPIC || topic == MARKERS_TOPIC || topic == REMOVALS_TOPIC
 }
@@ -72,7 +72,8 @@ impl Topics {
         self.len() - hidden.iter().flatten().count()
     }
 
-    /// Returns the number of topics that count towards the cluster's limit. To `apply`, those of the read markers and the removed users count.
+    /// Returns the number of topics that count towards the cluster's limit. `apply` also counts the topics that store the
+    /// read markers and the removed users.
     pub fn len(&self) -> usize {
         self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }

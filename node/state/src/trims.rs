@@ -3,12 +3,13 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-/// Beyond this many trims, the oldest is forgotten. A reader that needs it visits all matching topics instead.
+/// Maximum number of remembered trims. At the limit, the oldest trim is forgotten. A reader that needs a forgotten trim
+/// visits all matching topics instead.
 const MAX_TRIMS: usize = 1_024;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentTrims {
-    /// The index of the entry that has moved a topic's start, and that topic.
+    /// `(log index, topic)` for each entry that moved a topic's start.
     trims: VecDeque<(u64, Arc<str>)>,
     /// The list is complete for the entries from `first_index` to just before `next_index`.
     first_index: u64,
@@ -35,7 +36,8 @@ impl RecentTrims {
             .push_back((self.next_index.saturating_sub(1), topic.clone()));
     }
 
-    /// Returns the topics that the entries from `from` to the log's `end` have trimmed, or `None` if they are not all known.
+    /// Returns the topics that were trimmed by the entries from `from` to the log's `end`. Returns `None` if the list does
+    /// not cover all of these entries.
     pub(crate) fn since(&self, from: u64, end: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         let newest = self
             .trims

@@ -24,7 +24,7 @@ pub(crate) struct TopicPass {
     next: Arc<str>,
 }
 
-/// How far retention and cleaning have come.
+/// The progress of retention and cleaning.
 #[derive(Clone, Debug, Default)]
 pub struct UpkeepState {
     /// All log entries up to this one are deleted.

@@ -28,10 +28,12 @@ pub struct LogOptions {
     /// Whether opening fails if the folder contains no log. Set this if the node had a log before: in a new, empty log,
     /// its vote would be missing.
     pub must_exist: bool,
-    /// Returns the term of a saved vote. No entry in the log has a higher term. It limits a [`LostTail`].
+    /// Returns the term of a saved vote. No entry in the log has a higher term, so this term is an upper bound for a
+    /// [`LostTail`].
     pub term_of_vote: fn(&[u8]) -> u64,
-    /// If set, sealed segments get summaries, and opening does not check the entries of a summarised segment below this index. They
-    /// must be committed. Their damage then shows in reads and in [`crate::Log::scrub`].
+    /// If set, sealed segments get summaries. In a segment with a summary, opening the log does not check the entries below
+    /// this index. All entries below this index must be committed. Damage to an unchecked entry is found later, by a read or
+    /// by [`crate::Log::scrub`].
     pub unchecked_below: Option<u64>,
 }
 
@@ -67,7 +69,8 @@ pub struct Recovered {
     pub last: Option<(u64, u64)>,
     /// The size of the incomplete write that was removed from the end of the log, in bytes.
     pub cut_bytes: u64,
-    /// The entries that this or an earlier opening has removed, until [`crate::Log::settle_lost_tail`] is called.
+    /// The entries that were removed when the log was opened, this time or earlier. They are reported until
+    /// [`crate::Log::settle_lost_tail`] is called.
     pub lost: Option<LostTail>,
 }
 

@@ -8,14 +8,15 @@ use std::{io, path::Path, sync::Arc};
 
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 
-/// After a write, a buffer beyond this size is freed.
+/// After a write, the buffer is freed if it is larger than this size.
 const KEPT_BUFFER_BYTES: usize = 8 << 20;
 
 pub(crate) struct Appender {
     file: Arc<dyn DiskFile>,
     /// The position and the length of each write are multiples of this size.
     unit_bytes: usize,
-    /// Unused bytes up to `start`, then the written part of the file's last unit, then the pending bytes.
+    /// The buffer has three parts: unused bytes up to `start`, the bytes of the file's last unit that are already written,
+    /// and the pending bytes.
     buf: Vec<u8>,
     /// The first place in `buf` whose address is a multiple of [`BLOCK_BYTES`].
     start: usize,
@@ -24,7 +25,8 @@ pub(crate) struct Appender {
 }
 
 impl Appender {
-    /// Continues `file`, which is open at `path`, after its first `written_bytes`. Only zeros may follow these.
+    /// Prepares to append to `file`, which is open at `path`, from the position `written_bytes` on. The file must contain
+    /// only zeros after this position.
     pub(crate) fn open(
         disk: &dyn Disk,
         path: &Path,
@@ -87,7 +89,7 @@ impl Appender {
         (self.written_bytes % self.unit_bytes as u64) as usize
     }
 
-    /// Makes space for `more` bytes. If the vector grew by itself, it could lose its alignment.
+    /// Makes space for `more` bytes. The vector must not grow automatically, because the buffer could lose its alignment.
     fn reserve(&mut self, more: usize) {
         if self.buf.capacity() - self.buf.len() < more {
             self.reallocate((self.buf.len() - self.start + more).next_power_of_two());

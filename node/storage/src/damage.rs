@@ -1,5 +1,5 @@
-//! What can be done with a log that does not open because a segment is damaged: its intact entries can be read for
-//! another copy, a [`Gap`] can be filled, or the log can be cut at the damage.
+//! Handles a log that does not open because a segment is damaged. The caller can read the intact entries for another copy of
+//! the log, fill a [`Gap`], or cut the log at the damage.
 
 use std::{io, ops::Range, path::Path};
 
@@ -20,8 +20,8 @@ use crate::{
 };
 
 impl Damage {
-    /// Declares the intact entry `from` of a closed log as damaged, so that [`Self::cut`] can give it up although it is
-    /// committed. `last` is `(term, index)` of the log's last entry.
+    /// Declares the intact entry `from` of a closed log as damaged, so that [`Self::cut`] can delete the entry even though
+    /// it is committed. `last` is `(term, index)` of the log's last entry.
     pub fn declared(
         dir: &Path,
         stamp: Stamp,
@@ -48,7 +48,7 @@ impl Damage {
         Err(missing())
     }
 
-    /// Deletes the damaged entry and all later ones. The log then opens with a [`LostTail`]. After a crash in between,
+    /// Deletes the damaged entry and all later ones. The log then opens with a [`LostTail`]. If a crash interrupts the cut,
     /// the log reports damage again.
     pub fn cut(&self, dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Result<(), OpenError> {
         let (mut slots, saved) = Slots::open(disk, dir, SlotKind::Start, options.stamp)?;
@@ -83,8 +83,8 @@ impl Damage {
     }
 }
 
-/// Reads the first of the `wanted` entries from a log that is not open. Stops at damage, at the end of a segment, and
-/// after `max_bytes`. The entries may be ones that recovery would remove.
+/// Reads the `wanted` entries in order from a log that is not open. Stops early at damage, at the end of a segment, or after
+/// `max_bytes`. The result may include entries that recovery would remove.
 pub fn read_closed(
     dir: &Path,
     stamp: Stamp,

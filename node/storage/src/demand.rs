@@ -1,6 +1,6 @@
 //! The disk space that the log is asked to keep reserved.
 
-/// What the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
+/// The disk space that the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExtraReserve {
     /// See [`crate::Log::reserve_extra`].
@@ -12,14 +12,14 @@ pub(crate) struct ExtraReserve {
     pub(crate) copied_bytes: u64,
     /// The purged part of the oldest file.
     purged_bytes: u64,
-    /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes it.
+    /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes these bytes.
     settled_bytes: u64,
-    /// The number of [`crate::ReserveLoan`]s. While there is one, the reservation does not grow.
+    /// The number of [`crate::ReserveLoan`]s. The reservation does not grow while any loan exists.
     pub(crate) loans: u32,
 }
 
 impl ExtraReserve {
-    /// Notes that so many bytes of the oldest file are purged.
+    /// Records `bytes` as the size of the oldest file's purged part.
     pub(crate) fn note_purged(&mut self, bytes: u64) {
         if bytes != self.purged_bytes {
             (self.purged_bytes, self.settled_bytes) = (bytes, bytes.min(self.copied_bytes));

@@ -8,7 +8,7 @@ use std::{io, path::Path, sync::Arc};
 /// The unit of direct writes, in bytes.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// The size of a file system, and how much of it programs without privileges can still use.
+/// The size of a file system, and the free space available to unprivileged programs.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSize {
     pub size_bytes: u64,
@@ -21,10 +21,11 @@ pub trait Disk: Send + Sync {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens an existing file for direct writes, which bypass the page cache. Returns `None` if that is not possible.
+    /// Opens an existing file for direct writes, which bypass the page cache. Returns `None` if direct writes are not
+    /// possible.
     ///
-    /// The position, the length and the memory address of each write must be multiples of 4,096. The file's other handles
-    /// read what was written, and their syncs make it durable.
+    /// The position, the length and the memory address of each write must be multiples of 4,096. The written data is visible
+    /// through the file's other handles, and a sync on one of them makes the data durable.
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>>;
     /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -37,7 +38,7 @@ pub trait Disk: Send + Sync {
     /// Makes the earlier creations, renamings and removals of files in `dir` durable, so that a power failure cannot
     /// undo them.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Measures the file system that has the folder `dir`, or will have it.
+    /// Measures the file system of the folder `dir`. The folder need not exist yet.
     fn size(&self, dir: &Path) -> io::Result<DiskSize>;
     /// Returns the time in microseconds since an arbitrary start. The time never goes back.
     fn now_us(&self) -> u64;

@@ -24,7 +24,8 @@ pub enum OpenError {
         position: u64,
         expected: String,
         found: String,
-        /// How another copy of the log can help. `None` if the vote or the log's start is lost.
+        /// The details needed to repair the damage from another copy of the log. `None` if the vote or the log's start is
+        /// lost.
         damage: Option<Box<Damage>>,
     },
     /// The folder contained a log before, and the log is gone. Entries and votes that were acknowledged are lost.
@@ -61,9 +62,9 @@ pub struct Damage {
     pub gap: Option<Gap>,
     /// `(term, index)` of an entry that is known to be committed.
     pub committed: Option<(u64, u64)>,
-    /// The entries that [`Damage::cut`] gives up.
+    /// The entries that [`Damage::cut`] deletes.
     pub lost: LostTail,
-    /// The base index and the valid length of the last segment that a cut keeps. `None` if it keeps no entry.
+    /// `(base index, valid length)` of the last segment that a cut keeps. `None` if the cut keeps no entry.
     pub(crate) kept: Option<(u64, u64)>,
 }
 

@@ -1,7 +1,7 @@
 //! Waits for a free file descriptor instead of failing.
 //!
-//! A failed log ends its node. The next leader would have the same clients, and fail for the same reason. After a wait,
-//! the log continues and has lost nothing.
+//! If the log failed, its node would stop. The next leader would get the same clients, and fail for the same reason. By
+//! waiting, the log can continue without losing anything.
 
 use std::{
     io,
@@ -18,12 +18,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-/// Returns whether a thread of this process waits for a file descriptor. The disk is not to blame for that wait.
+/// Returns whether a thread of this process is waiting for a file descriptor. Such a delay does not mean that the disk is
+/// slow.
 pub fn lacks_descriptors() -> bool {
     WAITING_THREADS.load(Relaxed) > 0
 }
 
-/// Calls `open`, which opens the file or folder `path`, until a file descriptor is free for it.
+/// Retries `open`, which opens the file or folder `path`, until a file descriptor is free.
 pub(crate) fn wait_for_descriptor<T>(path: &Path, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut is_waiting = false;
     loop {

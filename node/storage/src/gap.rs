@@ -1,10 +1,11 @@
 //! Replaces damaged frames in place, with entries from another copy of the log.
 //!
-//! The chain of hashes makes this safe. The hash before the damage and the hash after it are known, so other entries
-//! than the original ones are refused. The same entries have the same size, so they fill the gap exactly.
+//! The chain of hashes makes this safe. The hashes before and after the damage are known, so only the original entries are
+//! accepted. They have their original size, so they fill the gap exactly.
 //!
-//! No log has the purged entries at the start of the oldest segment. If they are lost, too, a hole takes their place. The other
-//! log then also tells its hash before the first kept entry, which must lead to the known hash after the gap.
+//! No log can supply the purged entries at the start of the oldest segment. If the damage includes them, they are replaced
+//! by a hole. The other log must then also supply its hash before the first kept entry. Chaining the entries to this hash
+//! must give the known hash after the gap.
 
 use std::{
     io,
@@ -32,7 +33,7 @@ pub struct Gap {
     /// `None` if the gap begins with purged entries, which `entries` leaves out.
     hash_before: Option<u64>,
     hash_after: u64,
-    /// The position behind such a gap.
+    /// The file position at which the gap ends. Only set if the gap begins with purged entries.
     end_position: Option<u64>,
     /// The [`crate::state::State::generation`] of an open log when the gap was found.
     pub(crate) generation: u64,
@@ -60,8 +61,8 @@ impl Gap {
         }
     }
 
-    /// Returns the gap after the valid frames of a segment. `end` is the index and the hash at the segment's end, if
-    /// they are known. Returns `None` if nothing tells where the gap ends.
+    /// Returns the gap after the valid frames of a segment. `end` is `(index, hash)` at the segment's end, if known. Returns
+    /// `None` if the end of the gap cannot be determined.
     pub(crate) fn after(
         scanned: &Scanned,
         window: &mut Window,
@@ -84,7 +85,7 @@ impl Gap {
         }))
     }
 
-    /// Leaves out the entries below `first_index`. `segment` is this gap's in the open log.
+    /// Leaves out the entries below `first_index`. `segment` is the open log's segment that contains this gap.
     pub(crate) fn without_purged(
         mut self,
         first_index: u64,
@@ -99,7 +100,7 @@ impl Gap {
         Ok(self)
     }
 
-    /// Returns the index at which [`Self::after_hash`] needs the other log's hash, if it does.
+    /// Returns the index at which [`Self::after_hash`] needs the other log's hash, or `None` if no hash is needed.
     pub fn needs_hash_at(&self) -> Option<u64> {
         self.hash_before.is_none().then(|| self.entries.start - 1)
     }

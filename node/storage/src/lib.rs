@@ -104,7 +104,7 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-// Unit tests have their own copy of the trait `Disk`, so they need their own copy of the disk in memory, too.
+// Unit tests have their own copy of the trait `Disk`, so they also need their own copy of the in-memory disk.
 #[cfg(test)]
 extern crate self as wiber_storage;
 #[cfg(test)]

@@ -208,8 +208,8 @@ impl Log {
         });
     }
 
-    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. That fails only if the
-    /// reserved space is used up.
+    /// Starts a new segment file with the next entry, so that purging all earlier entries deletes their files completely.
+    /// Fails only if the reserved space is used up.
     pub fn roll(&self) {
         self.command(Box::new(drop), |_, _| Task::Roll);
     }
@@ -278,8 +278,8 @@ impl Log {
         self.inner.shared.lock().state.term_of(index)
     }
 
-    /// Returns the first index and the term of each run of entries with the same term, as far as the log contains the
-    /// entries `from..to`.
+    /// Returns `(first index, term)` of each run of entries with the same term. Covers the part of `from..to` that the log
+    /// contains.
     pub fn terms(&self, from: u64, to: u64) -> Vec<(u64, u64)> {
         let locked = self.inner.shared.lock();
         let state = &locked.state;

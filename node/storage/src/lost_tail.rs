@@ -1,8 +1,9 @@
 //! Remembers that entries were removed from the end of the log, although they may have been acknowledged.
 //!
-//! An invalid last frame is either a write that a crash interrupted, or a flushed entry that was damaged later. The files
-//! cannot tell which (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, 3.3.3). So
-//! the log removes the frame and reports a [`LostTail`] at every opening, until the caller has settled the question.
+//! An invalid last frame is either a write that a crash interrupted, or a flushed entry that was damaged later. The two
+//! cases look the same in the files (Alagappan and others, "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018,
+//! 3.3.3). So the log removes the frame and reports a [`LostTail`] each time it is opened, until the caller calls
+//! `Log::settle_lost_tail`.
 
 use std::io;
 
@@ -23,7 +24,7 @@ pub struct LostTail {
 impl LostTail {
     pub(crate) const BYTES: usize = 32;
 
-    /// Returns the loss of any number of entries from `from` on, whose terms are at most `term`.
+    /// Returns a loss of an unknown number of entries, starting at the index `from`. Their terms are at most `term`.
     pub(crate) fn open_ended(from: u64, term: u64) -> Self {
         Self {
             from,
@@ -39,7 +40,7 @@ impl LostTail {
         })
     }
 
-    /// Encodes a loss. Zeros stand for none.
+    /// Encodes a loss. `None` is encoded as zeros.
     pub(crate) fn encode(lost: Option<Self>) -> [u8; Self::BYTES] {
         let words = lost.map_or([0; 4], |lost| [1, lost.from, lost.last.0, lost.last.1]);
         let mut out = [0; Self::BYTES];
@@ -71,7 +72,7 @@ pub(crate) fn last_frame(
     let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
         return Ok(None);
     };
-    // Zeros that begin within the frame may have replaced further frames.
+    // If the zeros already begin inside this frame, they may also have overwritten later frames.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -17,7 +17,7 @@ use crate::{
 /// Maximum size of one file read, in bytes. A single larger frame is still read at once.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 
-/// The entries `from..to`, or `only` some of them.
+/// The entries to read: the range `from..to`, or the subset that `only` lists.
 #[derive(Clone, Copy)]
 pub(crate) struct WantedEntries<'a> {
     pub(crate) from: u64,
@@ -53,7 +53,7 @@ pub(crate) struct FrameRange<'a> {
 }
 
 impl<'a> FrameRange<'a> {
-    /// Returns the frames of a segment, from the nearest known one at or before the entry `index` on.
+    /// Returns the frames of a segment, starting at the nearest known frame at or before the entry `index`.
     pub(crate) fn from(segment: &Segment, path: &'a Path, index: u64) -> Self {
         let (index, position) = segment.nearest(index);
         Self {

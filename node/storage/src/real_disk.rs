@@ -199,7 +199,7 @@ impl DiskFile for RealFile {
             io::Errno,
         };
         if size_bytes == 0 {
-            // Linux refuses to reserve nothing.
+            // Linux refuses to reserve zero bytes.
             return Ok(());
         }
         match fallocate(&self.0, FallocateFlags::KEEP_SIZE, 0, size_bytes) {

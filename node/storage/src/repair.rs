@@ -98,7 +98,7 @@ struct Resuming<'a> {
 
 impl Resuming<'_> {
     fn run(&self, mut found: Resume) -> Result<OpenedLog, Failure> {
-        // A lost tail must be on disk before its traces are removed.
+        // Save the `LostTail` before removing the invalid frames, which are the evidence of the loss.
         Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
         let committed = self.committed_slots(&mut found)?;

@@ -1,21 +1,21 @@
-//! Keeps disk space reserved behind the end of the log, so that the log can be written and shortened on a full disk.
+//! Keeps disk space reserved after the end of the log, so that the log can be written and shortened on a full disk.
 //!
-//! The space belongs to the newest segment, and moves on with each new one. The disk counts as full while the log has less
-//! than it wants. A part of the space is for copies of the oldest entries, after which their files can be deleted. That part
-//! may be used up without making the disk full, because deleting the files returns it.
+//! The reservation belongs to the newest segment, and moves to each new segment. The disk counts as full while the
+//! reservation is below its target size. Part of the reservation is for copying the oldest entries, so that their files can
+//! be deleted. Using up this part does not make the disk count as full, because deleting the files frees the space again.
 
 use crate::{disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, writer::Writer};
 
 impl Writer {
-    /// Starts a new segment with `reserve_bytes` of reserved space, or with what the old one had. Returns `false` if the disk
-    /// is full. New entries then go into the reserved space of the old segment.
+    /// Starts a new segment with `reserve_bytes` of reserved space, or with as much as the old segment had. Returns `false`
+    /// if the disk is full. New entries then go into the reserved space of the old segment.
     fn roll_reserving(&mut self, reserve_bytes: u64) -> Result<bool, Failure> {
         let wanted_bytes = self.shared.lock().demand.wanted_bytes(self.options.reserve_bytes);
         let (unused, spare_bytes) = (self.tail.unused_reservation(), self.tail.spare_bytes());
         match self.open_segment(self.tail.end, reserve_bytes) {
             Ok(()) => {
                 unused.release()?;
-                // Other programs would take the space.
+                // Reserve the released space again at once, before other programs take it.
                 self.tail.try_reserve(spare_bytes.min(wanted_bytes), 0)?;
                 let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
                 if let Some(sealed) = sealed
@@ -35,8 +35,8 @@ impl Writer {
         self.roll_reserving(self.options.reserve_bytes)
     }
 
-    /// Starts a new segment, if necessary in the reserved space of the old one, which could never be deleted if it stayed
-    /// the newest.
+    /// Starts a new segment, using the old segment's reserved space if necessary. The old segment cannot be deleted while it
+    /// is the newest.
     pub(crate) fn roll_anyhow(&mut self) -> Result<bool, Failure> {
         if self.roll()? {
             return Ok(true);
@@ -61,8 +61,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Like [`Self::reserve_disk_space`], but while the disk is full, it looks for free space only once in a while. Nodes that
-    /// share a disk write at the same moments, and would take the space that another one moves to a new segment.
+    /// Like [`Self::reserve_disk_space`], but looks for free space only occasionally while the disk is full. Nodes that
+    /// share a disk write at the same moments. So one node could otherwise take the space that another node is moving to a
+    /// new segment.
     pub(crate) fn reserve_if_due(&mut self) -> Result<(), Failure> {
         let is_due = self.shared.lock().has_disk_space
             || self.must_roll
@@ -86,7 +87,7 @@ impl Writer {
         // A large reservation must last for several segments.
         let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
         let has_segment = !self.must_roll || if is_large { self.roll_anyhow() } else { self.roll() }?;
-        // On a shared disk, the slack of one node is missing in the reserve of another.
+        // Reserve little extra space if space is scarce. On a shared disk, another node may need it for its own reserve.
         let slack_bytes = reserve_bytes / if demand.is_scarce { 16 } else { 1 };
         let is_reserved = (has_segment || is_large)
             && self

@@ -81,7 +81,7 @@ impl Window {
         position: u64,
     ) -> io::Result<Option<(u64, FrameHeader)>> {
         let mut at = position.next_multiple_of(ALIGN_BYTES as u64);
-        // Most calls find a header at once, which the buffer has already.
+        // In most calls, a header starts right at `position` and is already in the buffer.
         let mut len = FRAME_HEADER_BYTES;
         while at + FRAME_HEADER_BYTES as u64 <= self.size_bytes {
             let bytes = self.get(at, len)?;

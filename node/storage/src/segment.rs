@@ -23,9 +23,10 @@ pub(crate) struct Segment {
     /// The index after the last flushed entry, and the hash of the log up to there.
     pub(crate) end_index: u64,
     pub(crate) end_hash: u64,
-    /// The error of a failed read, until a scan finds the segment intact.
+    /// The error of a failed read. It is cleared when a scan finds the segment intact.
     pub(crate) suspicion: Option<String>,
-    /// Whether the summary was deleted on purpose or could not be written, so that its lack is no damage.
+    /// Whether the summary was deleted on purpose or could not be written. The missing summary then does not count as
+    /// damage.
     pub(crate) lacks_summary: bool,
     sparse_index: Vec<IndexPoint>,
 }
@@ -52,7 +53,7 @@ impl Segment {
         }
     }
 
-    /// Adds a frame to the sparse index, unless it is too close to the last frame there or to the start of the file.
+    /// Adds a frame to the sparse index, unless it is too close to the last indexed frame or to the start of the file.
     pub(crate) fn add_index_point(&mut self, index: u64, position: u64) {
         let last = self
             .sparse_index
@@ -63,7 +64,7 @@ impl Segment {
         }
     }
 
-    /// Adds a frame to the sparse index. It must follow all frames there.
+    /// Adds a frame to the sparse index. The frame must come after all indexed frames.
     pub(crate) fn push_index_point(&mut self, index: u64, position: u64) {
         // Both values fit into 32 bits, because the segment size is limited.
         if let (Ok(index_from_base), Ok(position)) =
@@ -107,7 +108,7 @@ impl Segment {
         start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
     }
 
-    /// Returns the first known position behind the entries below `end_index`.
+    /// Returns the first known file position after all entries below `end_index`.
     pub(crate) fn end_of_stretch(&self, end_index: u64) -> u64 {
         let after = self
             .sparse_index

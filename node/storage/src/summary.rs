@@ -21,7 +21,7 @@ use crate::{
     terms::TermRuns,
 };
 
-/// A larger file is ignored.
+/// Maximum size of a summary file. A larger file is ignored.
 const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) fn path(dir: &Path, base_index: u64) -> PathBuf {
@@ -70,8 +70,8 @@ pub(crate) fn pairs(disk: &dyn Disk, dir: &Path, segment: &Segment) -> Option<Ve
     Some(bytes.strip_prefix(&segment.header.encode())?.to_vec())
 }
 
-/// Does what [`crate::scan::scan_frames`] does, for a segment in a file of `file_bytes`. Returns `None`, and changes nothing, if
-/// the summary is unreadable or does not fit.
+/// Like [`crate::scan::scan_frames`], but reads the segment's summary instead of its frames. `file_bytes` is the size of the
+/// segment's file. Returns `None`, and changes nothing, if the summary is unreadable or does not match the segment.
 pub(crate) fn read(
     disk: &dyn Disk,
     dir: &Path,

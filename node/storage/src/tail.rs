@@ -25,7 +25,7 @@ const WRITE_CHUNK_BYTES: usize = 4 << 20;
 /// Small flushes, up to this size in bytes, also write zeros after the data, which makes the next flushes faster.
 /// Larger flushes would gain too little.
 const FILL_FOR_BYTES: usize = 16 << 10;
-/// A full disk keeps less free space than this outside the reservation.
+/// The precision with which space is reserved on a full disk. Less free space than this remains unreserved.
 const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Tail {
@@ -150,9 +150,9 @@ impl Tail {
         }
     }
 
-    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. Returns `false` if the disk has less free
-    /// space, but then reserves what there is. After a restart, that is what was reserved before. If possible, reserves
-    /// `slack_bytes` more, so that the next calls have nothing to do.
+    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If the disk has less free space, reserves
+    /// as much as possible and returns `false`. After a restart, this recovers the earlier reservation. If possible,
+    /// reserves `slack_bytes` more, so that the next calls have nothing to do.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
             || (slack_bytes > 0 && self.fits(ahead_bytes + slack_bytes)?)
@@ -160,7 +160,7 @@ impl Tail {
         {
             return Ok(true);
         }
-        // A bisection. It begins with the smallest step, because mostly nothing is free.
+        // Find the available space by binary search. Try the smallest step first, because usually no space is free.
         let step = (ahead_bytes / 64).clamp(1, RESERVE_STEP_BYTES);
         let (mut too_many, mut tried) = (ahead_bytes, self.spare_bytes() + step);
         while tried < too_many {

@@ -163,7 +163,7 @@ impl Writer {
             )?;
         }
         match self.disk.unlink(path) {
-            // The file was lost before the log had noticed.
+            // The file is already missing, and the log had not noticed yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             unlinked => with_context("unlink", path, unlinked)?,
         }

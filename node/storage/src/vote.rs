@@ -28,7 +28,8 @@ const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
 const VERSION_AT: usize = 4;
 const PAYLOAD_AT: usize = 48;
-/// The stated length of a start. A [`LostTail`] follows it, where the released versions do not look.
+/// The length that a start record declares. A [`LostTail`] is stored after these bytes, where the released versions do not
+/// read.
 const START_BYTES: usize = 32;
 
 /// The kind of record in a file. The file contains it as a number.
@@ -108,7 +109,8 @@ impl Slots {
         }
         self.file = replace(disk, &self.path, &self.written)?;
         let dir = self.path.parent().unwrap_or(&self.path);
-        // The writer must not go on with a file whose name may be lost, so a full disk is no excuse here.
+        // The writer must not continue with a file whose directory entry may be lost. So every error is fatal here, even a
+        // full disk.
         with_context("fsync", dir, disk.sync_dir(dir).map_err(io::Error::other))?;
         self.was_damaged = false;
         Ok(Some(self.path.clone()))
@@ -224,7 +226,7 @@ fn replace(
 ) -> Result<Arc<dyn DiskFile>, Failure> {
     let temp = path.with_extension("tmp");
     let file = match disk.create(&temp) {
-        // An earlier attempt has met a full disk.
+        // An earlier attempt failed on a full disk and left this file behind.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&temp),
         created => created,
     };

@@ -53,7 +53,7 @@ pub struct Writer {
     pub(crate) failed: bool,
     /// Whether the newest segment is full and the next one could not be created yet.
     pub(crate) must_roll: bool,
-    /// When the disk last had too little space for the reserve.
+    /// The last time at which the disk had too little space for the reserve.
     pub(crate) refused_at_us: u64,
 }
 
@@ -167,7 +167,7 @@ impl Writer {
                 Ok(())
             }
             Task::Lend { bytes, .. } => self.lend(*bytes),
-            // The figures of flushes are about the log's own work.
+            // A probe is left out of the flush statistics, which cover only the log's own writes.
             Task::Probe { .. } => self.start_slots.save(&self.start.encode(self.lost)),
             Task::Committed { term, index } => self.save_committed(*term, *index),
             Task::Append { .. } | Task::Barrier { .. } => Ok(()),

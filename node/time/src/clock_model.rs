@@ -7,7 +7,8 @@ use crate::{Interval, MS, Now, SECOND, drifted};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
 pub const BEND_PPB_PER_S: i64 = 20_000;
-/// A pause between two updates that is longer than this does not allow a larger change of the rate.
+/// Maximum time between two updates that counts towards the allowed change of the rate. A longer pause allows no larger
+/// change.
 const BEND_AT_ONCE_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;

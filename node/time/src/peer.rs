@@ -327,7 +327,7 @@ impl Peer {
         self.phi.at(now_ns, self.heard?.next_after_ns)
     }
 
-    /// Returns φ, if this process did not run for `starved_ns` since the peer's last message.
+    /// Returns φ, given that this process did not run for `starved_ns` since the peer's last message.
     pub fn suspicion_without(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
         self.phi.at_without(now_ns, self.heard?.next_after_ns, starved_ns)
     }

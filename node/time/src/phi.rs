@@ -71,8 +71,8 @@ impl Phi {
         self.at_without(now_ns, planned_ns, 0)
     }
 
-    /// Like [`Self::at`], if this process did not run for `starved_ns` since the last answer. That time includes the
-    /// noted pauses, and does not count as silence.
+    /// Like [`Self::at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not run
+    /// since the last answer, including the noted pauses.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"

@@ -56,8 +56,8 @@ impl Connector {
         }
     }
 
-    /// Logs in on every connection. Without TLS, the password is sent only to a loopback address, or with a warning to a
-    /// node that has answered that it has users and no TLS.
+    /// Logs in on every connection. Without TLS, the password is sent in only two cases: the address is a loopback address,
+    /// or the node has answered that it has users and no TLS. The second case logs a warning.
     #[must_use]
     pub fn login(self, credentials: Credentials) -> Self {
         Self {
@@ -85,14 +85,15 @@ impl Connector {
         }
     }
 
-    /// Makes this connector and its clones open further connections like `newer`, for example with a new CA or a new
+    /// Makes this connector and its clones use the settings of `newer` for future connections, for example a new CA or a new
     /// password. The user must stay the same.
     pub fn replace(&self, newer: &Self) {
         let newer = newer.current();
         *self.successor.write() = Some(newer);
     }
 
-    /// While `is_changing` says that new settings are on their way, a refused login or certificate is worth another attempt.
+    /// Treats a refused login or certificate as worth a retry while `is_changing` reports that new settings are about to be
+    /// loaded.
     #[must_use]
     pub fn expecting_changes(self, is_changing: fn() -> bool) -> Self {
         Self {
@@ -101,7 +102,7 @@ impl Connector {
         }
     }
 
-    /// Returns a copy with the newest settings, which [`Self::replace`] on this connector does not change.
+    /// Returns a copy with the newest settings. Later calls of [`Self::replace`] on this connector do not affect the copy.
     #[must_use]
     pub fn current(&self) -> Self {
         Self {
@@ -122,7 +123,7 @@ impl Connector {
 
     /// Returns how many round trips [`Self::open_and_log_in`] takes.
     pub fn round_trips(&self) -> u32 {
-        // Asking the node takes a question and another connection.
+        // Asking whether the node takes a password without TLS costs two round trips: the question and a new connection.
         let asking = 2 * u32::from(self.may_send_in_clear());
         1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some()) + asking
     }
@@ -190,7 +191,7 @@ impl Connector {
         match String::from_utf8_lossy(&answer).trim_end() {
             // A node without `tls:` has no users, and does not know the verb.
             "OK authenticated" | "ERR unknown" => Ok(stream),
-            // Another kind of server may quote the login.
+            // A server that is not a Wiber node may echo the login in its answer.
             line if line
                 .split(|c: char| !c.is_ascii_alphabetic())
                 .any(|word| word.eq_ignore_ascii_case("AUTH")) =>

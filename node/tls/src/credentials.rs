@@ -14,7 +14,7 @@ use ring::{
     pbkdf2,
 };
 
-/// The number that OWASP recommends for SHA-256.
+/// The number of PBKDF2 iterations that OWASP recommends for SHA-256.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("the number is not 0");
 
 /// The name and the password of a user in `cluster.yaml`.
@@ -80,9 +80,11 @@ impl Credentials {
         format!("pbkdf2-sha256:{rounds}:{salt}:{}", hex(&hash))
     }
 
-    /// Returns whether the password has this hash of either kind. Takes as long as making the hash.
+    /// Returns whether the password matches `hash`, which may be a SHA-256 or a PBKDF2 hash. Takes as long as computing the
+    /// hash.
     pub fn has_hash(&self, hash: &str) -> bool {
-        // The time of the comparison can reveal only the hash, and without its salt not even that.
+        // The comparison's timing can reveal at most the hash. For a salted hash, it reveals nothing to somebody who lacks
+        // the salt.
         match hash.split(':').collect::<Vec<_>>()[..] {
             ["pbkdf2-sha256", rounds, salt, _] => rounds
                 .parse()

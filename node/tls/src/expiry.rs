@@ -1,7 +1,8 @@
-//! When the certificates of a file expire.
+//! Finds out when the certificates of a file expire.
 //!
-//! rustls reveals the validity only of a certificate that it refuses as a server's, and ignores that of a CA. Clients with
-//! other TLS libraries do not ignore it. So this module reads the date from each certificate (RFC 5280, section 4.1).
+//! rustls reveals an expiry date only when it refuses a server's certificate, and it ignores the expiry of a CA. Clients
+//! with other TLS libraries do check the CA's expiry. So this module reads the date from each certificate (RFC 5280, section
+//! 4.1).
 
 use std::path::Path;
 
@@ -26,7 +27,7 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// Returns the expiry of a program's own certificate, and that of its first intermediate certificate to expire.
+    /// Returns the expiry of a program's own certificate, and the earliest expiry among its intermediate certificates.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>], path: &Path, way_out: &'static str) -> Vec<Self> {
         let own = chain.first().and_then(|own| not_after_s(own)).map(|at_s| Self {
             at_s,
@@ -37,7 +38,7 @@ impl Expiry {
         own.into_iter().chain(intermediate).collect()
     }
 
-    /// Returns the expiry of the first of these certificate authorities to expire.
+    /// Returns the earliest expiry among these certificate authorities.
     pub(crate) fn of_authorities(all: &[CertificateDer<'_>], path: &Path) -> Option<Self> {
         let way_out = "replace it, or remove it if nothing depends on it. `wiber certs` renews its own CA if ca.pem is missing";
         Self::earliest(all, 0, "CA", path, way_out)
@@ -61,7 +62,8 @@ impl Expiry {
         })
     }
 
-    /// Returns a warning from 30 days before the end on. It changes once a day. `owner` has the certificate.
+    /// Returns a warning if the certificate has expired or expires within 30 days. The text changes once a day. `owner`
+    /// names the certificate's holder in the text.
     pub fn warning(&self, owner: &str) -> Option<String> {
         let left_s = self.at_s.saturating_sub(UnixTime::now().as_secs());
         let when = match left_s.div_ceil(DAY_S) {
@@ -74,7 +76,8 @@ impl Expiry {
     }
 }
 
-/// Returns the end of a certificate's validity in Unix seconds. `None` if it is malformed, which a handshake reports.
+/// Returns the end of a certificate's validity in Unix seconds. Returns `None` for a malformed certificate, which the TLS
+/// handshake will report.
 fn not_after_s(certificate: &[u8]) -> Option<u64> {
     let parts = Vec::<AnyRef<'_>>::from_der(certificate).ok()?;
     let fields: Vec<AnyRef<'_>> = parts.first()?.decode_as().ok()?;

@@ -1,4 +1,4 @@
-//! Describes why a TLS handshake failed, and tells lasting failures from those that another attempt may overcome.
+//! Describes why a TLS handshake failed, and distinguishes permanent failures from failures that are worth a retry.
 
 use std::io;
 
@@ -18,11 +18,11 @@ pub(crate) fn needs_tls() -> io::Error {
     denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)".to_owned())
 }
 
-/// Replaces an error of TLS by one that names the cause and the way out. Returns other errors as they are.
+/// Replaces a TLS error by an error that names the cause and the fix. Returns other errors unchanged.
 pub fn explain(error: io::Error) -> io::Error {
     match tls_error(&error) {
         None => error,
-        // A port at its limit of connections answers in plain text, so this failure may pass.
+        // A port at its limit of connections answers in plain text, so this failure may be temporary.
         Some(Error::InvalidMessage(_)) => io::Error::other(
             "the answer is not TLS: the node runs without `tls:`, or has too many connections",
         ),

@@ -1,4 +1,5 @@
-//! The certificate of a node. The node shows it to its clients, and to the other nodes in both directions.
+//! The certificate of a node. The node presents it to its clients, and to other nodes on both incoming and outgoing
+//! connections.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -20,7 +21,7 @@ pub struct NodeTls {
     server: Arc<ServerConfig>,
     of_clients: Arc<dyn ClientCertVerifier>,
     connector: Connector,
-    /// Those of the node's own certificate, of its intermediate ones and of the CA, in this order.
+    /// The expiries of the node's own certificate, of its intermediate certificates and of the CA, in this order.
     expiries: Vec<Expiry>,
 }
 
@@ -73,7 +74,7 @@ impl NodeTls {
         Ok(Stream::Tls(Box::new(tls.map_err(failure::explain)?.into())))
     }
 
-    /// Returns when the certificates expire on which a handshake depends.
+    /// Returns the expiries of the certificates that a handshake depends on.
     pub fn expiries(&self) -> &[Expiry] {
         &self.expiries
     }

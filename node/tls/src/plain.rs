@@ -1,4 +1,5 @@
-//! Asks a node on another machine whether it can take a password only without TLS. Each question ends its connection.
+//! Asks a node on another machine whether it has users but no TLS, so that the password must be sent unencrypted. Each
+//! question uses its own connection.
 
 use std::{io, sync::Once};
 
@@ -9,18 +10,19 @@ use tokio::{
 
 use crate::failure::{denied, needs_tls};
 
-/// Only so many bytes of an answer are read.
+/// Maximum number of bytes that are read from an answer.
 const MAX_ANSWER_BYTES: u64 = 256;
 /// An empty TLS record.
 const TLS_START: &[u8] = &[22, 3, 1, 0, 0];
 /// The fatal alert `handshake_failure` (RFC 8446, section 6), with which a node without TLS answers a TLS record.
 pub const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
 
-/// Returns a new connection to the peer of `socket`, and whether the password may be sent on it: only if the node has
-/// answered that it has users and no TLS. Fails unless the node has done that, or offers TLS and lets everybody in.
+/// Returns `(new connection to the peer of socket, whether the password may be sent on it)`. The flag is true if the node
+/// has answered that it has users and no TLS. It is false if the node offers TLS and requires no login. In all other cases,
+/// the call fails.
 pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpStream, bool)> {
     static WARNED: [Once; 2] = [const { Once::new() }; 2];
-    // The name may lead to another machine the next time.
+    // Reconnect by address, because the host name may resolve to another machine the next time.
     let peer = socket.peer_addr()?;
     let ask = async |question: &[u8]| answer(TcpStream::connect(peer).await?, question).await;
     let first = answer(socket, b"NODES\n").await?;

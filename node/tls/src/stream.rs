@@ -44,7 +44,7 @@ impl Stream {
         matches!(self, Self::Tls(tls) if tls.get_ref().1.peer_certificates().is_some())
     }
 
-    /// Returns the receiving and the sending half. Those of a plain connection are the socket's own, without a lock.
+    /// Returns the receiving and the sending half. Without TLS, these are the socket's own halves, which need no lock.
     pub fn into_split(self) -> Halves {
         if let Self::Plain(tcp) = self {
             let (read, write) = tcp.into_split();

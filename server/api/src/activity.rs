@@ -22,7 +22,7 @@ pub struct NodeActivity {
     pub id: String,
     /// The median of the newest values of `flush_us`, three at most. `null` after 30 s without a flush.
     pub current_flush_us: Option<u32>,
-    /// The same for `publish_us`.
+    /// Like `current_flush_us`, but computed from `publish_us`.
     pub current_publish_us: Option<u32>,
     /// The mean duration of a flush.
     pub flush_us: Vec<Option<u32>>,

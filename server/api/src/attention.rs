@@ -1,4 +1,4 @@
-//! What needs a person, in the words of the page, `/api/attention` and `wiber status`.
+//! The problems that need an operator's attention, as the page, `/api/attention` and `wiber status` describe them.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,14 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Attention {
-    /// The most urgent first. Of many topics and groups, the last items only count the rest.
+    /// The problems, most urgent first. If many topics and groups have problems, the last items only say how many more there
+    /// are.
     pub items: Vec<AttentionItem>,
-    /// The number of all things that need a person, including those that are only counted.
+    /// The total number of problems, including the ones that `items` does not list individually.
     pub count: u64,
-    /// If the topics and groups cannot be judged now, the age of their items in milliseconds.
+    /// The age of the items about topics and groups, in milliseconds. Only set if these items cannot be refreshed now.
     pub age_ms: Option<u64>,
-    /// The sums of all queues, if they are known. They are as old as the items.
+    /// The totals over all queues, if known. They have the same age as the items.
     #[serde(default)]
     pub queues: Option<QueueTotals>,
     /// Whether the cluster is known to have no topic.
@@ -44,7 +45,7 @@ pub struct Attention {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AttentionItem {
     pub text: String,
-    /// The page that says more.
+    /// The path of the page with the details.
     pub path: String,
     /// For a group, the names under which its harms can be dismissed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -61,12 +62,13 @@ impl AttentionItem {
     }
 }
 
-/// The ids of the jobs that harms name, by queue and offset. Reports have no ids, because every role may read them. So a
-/// reader who has the right looks them up. An empty or missing id is worded as "a job".
+/// The ids of the jobs that harms refer to, by queue and offset. Reports contain no job ids, because every role may read
+/// reports. So a caller with the right to see ids looks them up separately. If an id is empty or missing, the text says "a
+/// job".
 pub type JobIds = BTreeMap<(String, u64), String>;
 
 impl Attention {
-    /// Returns the full topics and the harmed groups. Both reports must be without a filter, and have the worst first.
+    /// Returns the full topics and the harmed groups. Both reports must be unfiltered and sorted worst first.
     pub fn of(topics: &Overview, groups: &GroupList, ids: &JobIds) -> Self {
         let rows = topics.families.iter().flat_map(|family| &family.rows);
         let full: Vec<_> = rows
@@ -131,7 +133,7 @@ impl Attention {
     }
 }
 
-/// Says why the cluster stores and delivers nothing, if that is so.
+/// Returns why the cluster can neither store nor deliver messages, or `None` if there is no outage.
 pub fn outage(verdict: &Verdict) -> Option<&'static str> {
     match verdict.outlook {
         Outlook::NoMajority => Some("the cluster is out: no majority of its nodes answers"),
@@ -165,7 +167,7 @@ fn harms_with_ids(group: &str, progress: &Progress, id_at: &dyn Fn(u64) -> Optio
     clauses.join("; ")
 }
 
-/// Returns the offset of the one job that the words for a harm are about.
+/// Returns the offset of the job that the description of `harm` mentions, if any.
 pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
     match harm {
         Harm::Hung if of.timeouts == 0 => of.longest_job,
@@ -174,7 +176,7 @@ pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
     }
 }
 
-/// Names a harm. The harms of a queue mention neither offsets nor dead letters. `id` is that of the [`named_job`].
+/// Describes a harm. For a queue, the text mentions neither offsets nor dead letters. `id` is the id of the [`named_job`].
 pub fn clause(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
     let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
     let job = match (named_job(harm, of), id) {

@@ -5,8 +5,9 @@
 const ISOLATE: char = '\u{2068}';
 const END_OF_ISOLATE: char = '\u{2069}';
 
-/// Returns `text` in a form that can stand in any sentence. Characters that force a direction become `�`, and each line
-/// with right-to-left letters is isolated. All other text stays as it is. A result may be part of another call's text.
+/// Returns `text` in a form that is safe to insert into any sentence. Characters that force a direction become `�`, and each
+/// line with right-to-left letters is isolated. All other text is unchanged. The input may contain the result of an earlier
+/// call.
 pub fn isolated(text: &str) -> String {
     let lines: Vec<_> = text.split('\n').map(isolated_line).collect();
     lines.join("\n")
@@ -26,7 +27,7 @@ fn isolated_line(line: &str) -> String {
                 letter
             }
             '\r' if open > 0 => ' ',
-            // Those up to U+2029 end a paragraph, and with it every isolate.
+            // The listed characters up to U+2029 end a paragraph, which also ends every isolate.
             '\u{1c}'..='\u{1e}' | '\u{85}' | '\u{2029}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '�',
             _ => letter,
         });

@@ -9,7 +9,7 @@ pub use wiber_protocol::error_kinds::{cause, cause_line, kind, pieces};
 pub struct Errors {
     /// Up to 50, the most common first.
     pub kinds: Vec<ErrorKind>,
-    /// The number of jobs that were looked at, including those of rarer kinds.
+    /// The number of examined jobs, including jobs whose kind of error is too rare to be listed.
     pub counted: u64,
     /// False while the first count goes on.
     pub is_complete: bool,
@@ -25,7 +25,8 @@ pub struct ErrorKind {
     pub text: String,
     pub retrying: u64,
     pub dead: u64,
-    /// The values of `after` and `after_letter` from which the first retrying and the first dead job are found at once.
+    /// The value of `after` that skips directly to the first retrying job. `after_letter` does the same for the first dead
+    /// job.
     pub after: u64,
     pub after_letter: u64,
 }

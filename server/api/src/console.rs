@@ -7,7 +7,7 @@ use wiber_protocol::clients::NodeClients;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterClients {
     pub nodes: Vec<NodeClients>,
-    /// The running nodes that gave no list.
+    /// The running nodes that did not return a list.
     pub unknown: Vec<String>,
     /// Only present if this gateway has a port for an application's users.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -50,7 +50,7 @@ pub struct ElectionStep {
     /// Every voter after this step.
     pub nodes: Vec<ElectionNode>,
     pub arrows: Vec<ElectionArrow>,
-    /// What the arrows say.
+    /// The text of the messages that the arrows stand for.
     pub speech: String,
     /// The candidate whose votes this step counts.
     pub candidate: Option<String>,
@@ -77,7 +77,7 @@ pub enum ElectionRole {
     #[default]
     Follower,
     Candidate,
-    /// The other nodes hear nothing from it.
+    /// The other nodes receive no messages from this voter.
     Silent,
     /// Its process has ended.
     Gone,

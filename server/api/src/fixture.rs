@@ -111,7 +111,7 @@ pub fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
     }
 }
 
-/// Gives the node another data folder, while another process is the member of its name.
+/// Gives the node a different data folder, so that the cluster member with the same name is another process.
 pub fn with_other_folder(mut node: NodeView) -> NodeView {
     if let Some(status) = &mut node.status {
         status.raft_id = RaftId(900);

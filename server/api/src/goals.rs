@@ -93,9 +93,10 @@ pub struct SceneFindings {
     pub found: Vec<EntryMark>,
     /// For `recovery`: the first entries that the node fetched.
     pub fetched: Vec<EntryMark>,
-    /// For `reordering`: the messages in the order of their origin, with the times of their sending.
+    /// For `reordering`: the messages in their original order, with the times at which they were sent.
     pub sent: Vec<SeenMessage>,
-    /// For `reordering`: what the subscriber with each of the windows received. The first one has no window.
+    /// For `reordering`: the messages that each subscriber received. There is one subscriber for each window size, and the
+    /// first subscriber has no window.
     pub received: Vec<Vec<SeenMessage>>,
 }
 
@@ -137,7 +138,7 @@ impl SceneReading {
     }
 }
 
-/// A message of the scene `reordering`, when the gateway sent or received it.
+/// A message of the scene `reordering`, with the time at which the gateway sent or received it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SeenMessage {

@@ -1,9 +1,10 @@
-//! The documents of a job's page. What changes is small and asked for every second. The texts are asked for only after a change.
+//! The documents of a job's page. The page polls a small document with the job's state every second. It requests the job's
+//! texts only after a change.
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::job::JobRecord;
 
-/// The page gets this much of a text, and can edit no longer one.
+/// Maximum number of bytes of a text that the page gets. The page cannot edit a longer text.
 const TEXT_BYTES: usize = 128 << 10;
 const BINARY_BYTES: usize = 512;
 
@@ -11,17 +12,17 @@ const BINARY_BYTES: usize = 512;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobOutline {
-    /// Without key, options, data, result and errors. `null` if the queue does not have the job.
+    /// The job without its key, options, data, result and errors. `null` if the queue does not have the job.
     pub job: Option<JobRecord>,
-    /// The serial of the job that the id names now, if that is another job.
+    /// If the id now belongs to another job, the serial of that job.
     pub newer_serial: Option<u64>,
 }
 
-/// What a job's outline lacks.
+/// The parts of a job that its outline leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobTexts {
-    /// With whole errors, and without data, result and steps.
+    /// The job with its complete errors, but without its data, result and steps.
     pub job: JobRecord,
     /// `null` once the data has gone.
     pub data: Option<Content>,
@@ -36,7 +37,7 @@ pub struct Content {
     pub text: Option<String>,
     /// Up to 512 bytes of binary content.
     pub binary: Vec<u8>,
-    /// The size of the whole.
+    /// The size of the complete content.
     pub size_bytes: u64,
 }
 
@@ -78,6 +79,6 @@ pub struct ListedChildren {
 pub struct ListedChild {
     pub position: u64,
     pub queue: String,
-    /// Its outline, with the start of its result and the cause of its error.
+    /// The child's outline, with the start of its result and the cause of its error.
     pub job: JobRecord,
 }

@@ -1,5 +1,5 @@
-//! What the gateway and the page share: the documents of the HTTP API, the view of the cluster, and the words for both.
-//! No Leptos and no I/O; also compiles to wasm.
+//! The code that the gateway and the page share: the documents of the HTTP API, the view of the cluster, and the texts that
+//! describe them. No Leptos and no I/O; also compiles to wasm.
 
 pub mod activity;
 pub mod attention;

@@ -15,7 +15,8 @@ pub struct Entries {
     pub count: u64,
 }
 
-/// Returns the known terms of the node's log, oldest first. The tail adds those that the status does not list.
+/// Returns the known terms of the node's log, oldest first. Terms that the status does not list are taken from the log's
+/// tail.
 pub fn terms(status: &NodeStatus) -> Vec<TermRun> {
     let listed_from = status.terms.first().map_or(u64::MAX, |run| run.term);
     let mut runs: Vec<TermRun> = Vec::new();
@@ -45,10 +46,10 @@ fn last_shared(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
     })
 }
 
-/// Returns the uncommitted entries of `status` that the log of a node in `term` lacks.
+/// Returns the uncommitted entries of `status` that are missing from `log`. `term` is the term of the node that has `log`.
 fn lacking_in(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
     let shared = last_shared(&terms(status), log)?.max(status.commit_index);
-    // Within one term, a longer log is only a newer report.
+    // Within the same term, a longer log only means that its report is newer.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
         first_index: shared + 1,
         count: status.last_log_index - shared,
@@ -70,7 +71,7 @@ pub fn discarded(before: &NodeStatus, after: &NodeStatus) -> Option<Entries> {
 pub struct Reference {
     terms: Vec<TermRun>,
     pub last_index: u64,
-    /// The term that the log's node leads, if it does.
+    /// The term of this log's node, if that node is the leader.
     pub led_term: Option<u64>,
 }
 
@@ -94,7 +95,8 @@ impl Reference {
         })
     }
 
-    /// Returns how many entries of this log the node lacks. Without a common term, only its committed entries count.
+    /// Returns how many entries of this log the node lacks. If the logs have no term in common, only the node's committed
+    /// entries count as present.
     pub fn behind(&self, status: &NodeStatus) -> u64 {
         let shared = last_shared(&terms(status), &self.terms).unwrap_or(0);
         self.last_index.saturating_sub(shared.max(status.commit_index))

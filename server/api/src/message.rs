@@ -1,4 +1,4 @@
-//! The way of one message, as `GET /api/trace/message` tells it.
+//! The path of one message through the cluster, as `GET /api/trace/message` reports it.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageTrace {
-    /// `null` if there is no such message, or if none was named and none is traced in every step.
+    /// `null` if the requested message does not exist. If the request names no message, `null` means that no message has a
+    /// complete trace.
     pub message: Option<FollowedMessage>,
     pub way: MessageWay,
-    /// The closest message that is traced in every step, if this one is not.
+    /// If this message's trace is incomplete, the closest message with a complete trace.
     pub nearest: Option<MessagePlace>,
 }
 

@@ -225,7 +225,7 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     };
     let (mut statuses, mut down) = (Vec::new(), Vec::new());
     for node in nodes {
-        // A process with another data folder keeps the member of its name from running.
+        // If a process has a member's name but another data folder, the real member cannot be running.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
         if node.frozen || node.repair.is_some() || takes_no_part || !node.runs() {
             down.push(node.id.as_str());

@@ -8,11 +8,11 @@ use wiber_protocol::line::{Consistency, RecordDetails, RecordLine};
 /// A preview has at most this many bytes of the body, and as many of the headers.
 pub const PREVIEW_BYTES: usize = 400;
 /// A match within this many bytes of the start is visible in a row of the list. For a later match, the preview starts
-/// half as many bytes before it.
+/// `VISIBLE_BYTES / 2` bytes before the match.
 const VISIBLE_BYTES: usize = 40;
 /// The preview of a binary body shows this many bytes.
 const BINARY_BYTES: usize = 16;
-/// A search finds text in JSON that was escaped up to this often.
+/// Maximum number of levels of JSON escaping through which a search finds text.
 const MAX_NESTING: usize = 3;
 
 /// The matching records in a range of offsets.
@@ -126,7 +126,7 @@ pub fn excerpt(text: &str, found: Option<Range<usize>>) -> String {
     [cut(start > 0), &text[start..end], cut(end < text.len())].concat()
 }
 
-/// A text to find, in any case. The empty text is found everywhere.
+/// A text to search for, ignoring case. The empty text matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needle(String);
 
@@ -139,7 +139,7 @@ impl Needle {
         self.0.is_empty()
     }
 
-    /// Like [`Self::find`]. If only the text without its JSON escapes matches, returns that text.
+    /// Like [`Self::find`]. If `text` matches only after its JSON escapes are decoded, returns the decoded text.
     fn find_in_json<'a>(&self, text: &'a str) -> (Cow<'a, str>, Option<Range<usize>>) {
         let found = self.find(text);
         if found.is_none() && text.contains('\\') {
@@ -182,7 +182,7 @@ fn unescaped(mut text: &str) -> String {
     plain + text
 }
 
-/// Returns the character that the text after a backslash stands for, and the bytes that it takes.
+/// Decodes the escape sequence after a backslash. Returns `(character, length of the sequence in bytes)`.
 fn escaped_sign(text: &str) -> Option<(char, usize)> {
     if let Some(at) = r#""\/bfnrt"#.find(text.get(..1)?) {
         return Some((b"\"\\/\x08\x0c\n\r\t"[at].into(), 1));

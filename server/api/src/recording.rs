@@ -37,7 +37,7 @@ pub const EXTENSION: &str = "wiber";
 pub const MAX_FILE_BYTES: usize = 32_000_000;
 /// Maximum number of elections in a file. The newest are saved.
 pub const MAX_ELECTIONS: usize = 64;
-/// How far a recorder reaches back.
+/// How much history a recorder keeps.
 pub const KEPT_MS: i64 = 600_000;
 
 /// Why a file cannot be shown.
@@ -70,7 +70,8 @@ pub struct About {
     pub lesson: Option<Lesson>,
 }
 
-/// A stretch in which the recording holds less than the live feed had. Its times are those of [`Recording::times_ms`].
+/// A period for which the recording holds less data than the live feed had. Its times use the same clock as
+/// [`Recording::times_ms`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub kind: MarkKind,
@@ -78,7 +79,7 @@ pub struct Mark {
     pub to_ms: i64,
 }
 
-/// What a marked stretch lacks.
+/// The kind of data that is missing in a marked period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MarkKind {

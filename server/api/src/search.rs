@@ -7,15 +7,17 @@ use wiber_protocol::job::{JobMatch, JobRecord};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobSearch {
-    /// Of each queue, the newest job whose id is the text. These come at once, whatever their age, and are not repeated in `jobs`.
+    /// For each queue, the newest job whose id equals the search text. These jobs are returned at once, whatever their age,
+    /// and are not repeated in `jobs`.
     pub exact: Vec<FoundJob>,
     /// Newest first. Later steps find only older jobs.
     pub jobs: Vec<FoundJob>,
-    /// Continues the search on this gateway. It is `null` only at the end, so a step can be empty and have a `next`.
+    /// The cursor that continues the search on this gateway. It is `null` only at the end, so a step can find no jobs and
+    /// still have a `next`.
     pub next: Option<String>,
     /// The number of jobs that the search has looked at.
     pub looked: u64,
-    /// The number of stored jobs in the queues that the search has begun.
+    /// The number of stored jobs in the queues that the search has reached so far.
     pub stored: u64,
     /// The search has looked at all jobs since this time, in milliseconds since the Unix epoch. `null` if that is not known yet.
     pub back_to_ms: Option<i64>,
@@ -23,7 +25,7 @@ pub struct JobSearch {
     pub queues: u64,
     /// The number of queues that could not be searched to their end.
     pub unsearched_count: u64,
-    /// The first 20 of them.
+    /// The first 20 queues that could not be searched to their end.
     pub unsearched: Vec<Unsearched>,
 }
 
@@ -35,7 +37,8 @@ pub struct FoundJob {
     /// The time by which the jobs are sorted: when the job was enqueued, or when its delay has ended.
     pub at_ms: i64,
     pub job: JobRecord,
-    /// Where the job has the text. `null` in `exact`, without a text, and for the role `look`.
+    /// Where the search text occurs in the job. `null` for the jobs in `exact`, for a search without a text, and for the
+    /// role `look`.
     pub matched: Option<JobMatch>,
 }
 

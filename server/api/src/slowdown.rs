@@ -1,7 +1,8 @@
-//! Says which jobs have become slow, and since which deploy.
+//! Finds the jobs that have become slow, and the deploy since which they are slow.
 //!
-//! A name's day is divided into levels of running time (`levels.rs`). The name is slow if its newest level is at least
-//! twice as high as the usual level before the rise. A new version is named only if it came at the time of the rise.
+//! For each job name, the last day is divided into levels of running time (`levels.rs`). The name is slow if its newest
+//! level is at least twice as high as the usual level before the rise. A new version is reported only if it was deployed at
+//! the time of the rise.
 
 mod levels;
 #[cfg(test)]
@@ -19,21 +20,23 @@ const MIN_FACTOR: f64 = 2.0;
 const MIN_INCREASE_MS: f64 = 100.0;
 /// A busy machine or a slow disk adds this much to any job, so a smaller increase counts only after a deploy.
 const BUSY_MACHINE_MS: f64 = 250.0;
-/// A shorter rise is a hiccup, and a shorter past is a single burst. After a deploy, the second limit applies.
+/// The minimum duration of a rise, and of the history before it. A shorter rise is only a spike, and a shorter history is a
+/// single burst of jobs. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS` applies instead.
 const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
 /// The first worker of a version may join this long before the rise.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
-/// No job may end for this long during a deploy, which makes the rise seem earlier than the new version.
+/// During a deploy, this much time can pass without any job ending. The rise then seems to start before the new version.
 const DEPLOY_GAP_MS: i64 = 120_000;
-/// A shorter level on the way up belongs to the rise, as in a rolling deploy.
+/// An intermediate level that is shorter than this counts as part of the rise, as in a rolling deploy.
 const MAX_RAMP_MS: i64 = 900_000;
-/// A level with this many attempts that has lasted this long is usual, whatever came before it.
+/// A level counts as the usual level, whatever came before it, once it has this many attempts and has lasted for
+/// `SETTLED_MS`.
 const SETTLED_ATTEMPTS: u64 = 30;
 const SETTLED_MS: i64 = 3_600_000;
 /// A name has recovered when this many of its newest attempts were fast.
 const RECOVERY_ATTEMPTS: u64 = 10;
-/// Further slow names are only counted.
+/// Maximum number of slow names that are listed. Further slow names are only counted.
 const MAX_SLOWER: usize = 20;
 const MAX_LONGEST: usize = 3;
 
@@ -48,7 +51,7 @@ pub struct Slowdowns {
     pub full: bool,
     /// The number of names that have become slow.
     pub slower_count: u64,
-    /// Up to 20 of them, the largest factor first.
+    /// Up to 20 of the names that have become slow, the largest factor first.
     pub slower: Vec<RunningTime>,
     /// Of the other names, the three that take longest.
     pub longest: Vec<RunningTime>,
@@ -59,7 +62,7 @@ pub struct Slowdowns {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RunningTime {
     pub queue: String,
-    /// `null` for the jobs without a name, and with `others`.
+    /// The jobs' name. `null` for the jobs without a name, and if `others` is true.
     pub name: Option<String>,
     /// Whether this sums up the names that have no figures of their own.
     pub others: bool,
@@ -124,7 +127,7 @@ impl RunningTime {
         })
     }
 
-    /// How many times as long as before the jobs take.
+    /// Returns the ratio of the current running time to the running time before the rise.
     pub fn factor(&self) -> f64 {
         let before_ms = self.slowdown.as_ref().map_or(self.mean_ms, |of| of.before_ms);
         real(self.mean_ms) / real(before_ms.max(1))
@@ -163,7 +166,8 @@ fn pooled(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
-/// Whether the last of `levels` is much faster than `now`, and is no dip, run of luck, or time in which jobs failed at once.
+/// Returns whether the last of `levels` is a baseline that is much faster than `now`. A short dip, a run of fast jobs by
+/// chance, and a time in which jobs failed at once do not count.
 fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     let is_fast =
         |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);
@@ -188,7 +192,7 @@ fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     })
 }
 
-/// Notices a recovery before it has enough attempts for a level of its own.
+/// Detects a recovery early, before there are enough fast attempts to form a new level.
 fn has_recovered(periods: &[Period], slowdown: &Slowdown) -> bool {
     let mut newest = Sample::default();
     for period in periods.iter().rev() {
@@ -209,7 +213,8 @@ struct Rise {
 }
 
 impl Rise {
-    /// The period of the rise has fast and slow attempts, so its mean tells how much of it came after the rise.
+    /// Estimates the time of the rise. The period that contains the rise has both fast and slow attempts, so its mean shows
+    /// which share of the period came after the rise.
     #[expect(clippy::cast_possible_truncation, reason = "durations, rounded")]
     fn between(before: &Level, after: &[Level]) -> Self {
         let fast_ms = before.mean();

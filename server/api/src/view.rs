@@ -66,8 +66,8 @@ pub struct NodeView {
     pub host: String,
     pub port: u16,
     pub process: ProcessState,
-    /// The node's newest status that fits those of the other nodes.
-    /// After the node goes down, the page still shows this status, with its age.
+    /// The node's newest status that is consistent with the statuses of the other nodes. After the node goes down, the page
+    /// still shows this status, with its age.
     pub status: Option<NodeStatus>,
     /// The time at which the gateway received `status`, by the gateway's clock, in milliseconds since the Unix epoch.
     pub status_at_ms: Option<i64>,
@@ -149,7 +149,7 @@ impl NodeView {
 /// A node that runs this long without a commit has failed to form a cluster.
 const FIRST_START_MS: u64 = 10_000;
 
-/// Returns whether the cluster still waits for its first start, or is in the middle of it. That is no outage.
+/// Returns whether the cluster has never started, or is starting for the first time. Neither case is an outage.
 pub fn is_unstarted(nodes: &[NodeView]) -> bool {
     nodes.iter().all(|node| {
         node.began_idle
@@ -176,7 +176,7 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
         statuses.extend(&node.status);
         answers.push(node.answer());
     }
-    // While it is unclear which cluster is meant, the members stay those that were last known.
+    // While it is unclear which cluster is the right one, keep the last known members.
     let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }

@@ -44,7 +44,8 @@ impl Table {
         let mut compressed = Vec::new();
         // Fonts and recordings are compressed already.
         if !matches!(content_type, "font/woff2" | "application/octet-stream") {
-            // The best quality takes half a minute for all files, so a debug build keeps it for the first page's code.
+            // The best compression takes half a minute for all files, so a debug build uses it only for the first page's
+            // code.
             let is_best =
                 env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
             let quality = if is_best { 11 } else { 5 };

@@ -28,7 +28,7 @@ const PAUSE_STEP: Duration = Duration::from_millis(5);
 /// Why a cursor delivers nothing more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The topic has its first record. The client needs the new epoch before it saves an offset.
+    /// The topic has just received its first record. The client needs the new epoch before it saves an offset.
     FirstRecord,
     /// Records were deleted before the client got them, or the topic or the cluster was replaced.
     Loss,
@@ -36,7 +36,7 @@ pub(super) enum Stop {
 
 pub(super) struct Cursor {
     following: Following,
-    /// Holds a recovery to its user's pace.
+    /// A pause that keeps a recovery within its user's rate limit.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -92,7 +92,7 @@ impl Cursor {
         })))
     }
 
-    /// Returns whether the reader has opened a later topic than the one whose epoch the client has.
+    /// Returns whether the reader has opened a newer topic of the same name, so that the client's epoch is outdated.
     fn is_replaced(&self) -> bool {
         let Following { reader, epoch, .. } = &self.following;
         epoch.origin.is_some()

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
 
 use super::refusal::Refusal;
 
-/// Any user could guess a shorter secret from their own token (RFC 7518, section 3.2).
+/// The minimum length of a secret. Any user could guess a shorter secret from their own token (RFC 7518, section 3.2).
 const MIN_SECRET_BYTES: usize = 32;
 /// How far the signer's clock may be ahead when it sets `nbf`.
 const LEEWAY_S: u64 = 10;
@@ -32,7 +32,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file, and again whenever it changes.
+    /// Reads the file now, and reloads it whenever it changes.
     pub(super) fn follow(path: PathBuf, audience: Option<String>) -> io::Result<Self> {
         signatures::install();
         let paths = vec![path.clone()];
@@ -115,7 +115,7 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
 
 fn public_key(pem: &str) -> Option<DecodingKey> {
     let info = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
-    // The key is the end of the structure, and its encoding is unique. So the right end encodes to the same bytes.
+    // The raw key is a suffix of `info`, and its encoding is unique. So find the suffix that encodes to `info` again.
     let key_for = |algorithm| {
         let mut ends = (0..info.len()).map(|start| &info[start..]);
         ends.find(|key| public_key_to_spki(&algorithm, key) == info)

@@ -1,6 +1,7 @@
 //! The limits of one user, over all of that user's sockets on this gateway.
 //!
-//! A rate is one point in time: when the user's past use is paid off (the generic cell rate algorithm).
+//! Rates are limited with the generic cell rate algorithm. For each rate, it stores only the time at which the user's full
+//! allowance is available again.
 
 use std::{
     num::NonZeroU32,
@@ -14,15 +15,16 @@ use tokio::time::Instant;
 use super::refusal::Refusal;
 use crate::app_figures::Cause;
 
-/// A user may use up this much of a rate at once.
+/// The burst size: a user may use the allowance of this much time at once.
 const BURST: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 /// For each allowed read, a user gets this many stored records of up to 1 KiB.
 const RECORDS_PER_READ: u32 = 100;
-/// A use beyond its rate counts as this much further input, so a flood gets about as many refusals as answers.
+/// Each request that a rate limit refuses costs this many extra units of input. So a flooding client gets about as many
+/// refusals as answers.
 const REFUSAL_UNITS: u32 = 16;
-/// A frame has room for this much beside a message, because an SDK sends all its subscriptions in one frame.
+/// A frame may be this many bytes larger than a message, because an SDK sends all its subscriptions in one frame.
 const COMMANDS_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +76,7 @@ impl Limits {
     }
 }
 
-/// A use that is refused beyond its rate.
+/// A rate limit that refuses requests when it is exceeded.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rate {
     Messages,
@@ -83,16 +85,17 @@ pub(super) enum Rate {
     Conversations,
 }
 
-/// A use that waits beyond its rate.
+/// A rate limit that delays requests when it is exceeded.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum WaitingRateLimit {
-    /// All frames and commands, so that refusals take little of the gateway's time, too.
+    /// Counts all frames and commands, so that even refused commands cannot take much of the gateway's time.
     Input,
     /// Records that are read from the log for this user alone.
     Records,
 }
 
-/// What one user has used. It outlives the user's sockets until it [is settled](Self::is_settled).
+/// One user's usage of the limits. The account is kept after the user's sockets close, until it [is
+/// settled](Self::is_settled).
 pub(super) struct Account {
     pub limits: Limits,
     pub sockets: AtomicU32,
@@ -140,12 +143,12 @@ impl Account {
         Ok(())
     }
 
-    /// Takes back a new conversation whose first message was not stored.
+    /// Refunds the allowance for a new conversation, because its first message was not stored.
     pub(super) fn refund_conversation(&self) {
         self.rates.lock()[Rate::Conversations as usize] -= HOUR / self.limits.conversations_per_h;
     }
 
-    /// Counts one item of this size. Returns until when the user must wait, if at all.
+    /// Counts one item of `bytes` bytes. Returns the time until which the user must wait, or `None` if there is no wait.
     pub(super) fn spend(&self, pace: WaitingRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.spend_units(pace, |unit_bytes| 1 + bytes / unit_bytes, now)
@@ -176,7 +179,7 @@ impl Account {
         (*paid_at > now + BURST).then(|| *paid_at - BURST)
     }
 
-    /// Returns whether a new account would be the same.
+    /// Returns whether the account is equivalent to a new one, so that it can be dropped.
     pub(super) fn is_settled(&self, now: Instant) -> bool {
         self.sockets.load(Relaxed) == 0
             && self

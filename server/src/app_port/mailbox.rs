@@ -1,4 +1,5 @@
-//! What other tasks have for one socket: answers, events of other users, and the order to close. Records do not pass here.
+//! The queue through which other tasks send answers, events of other users and close requests to one socket. Records do not
+//! pass through this queue.
 
 use std::{sync::Arc, task::Waker};
 
@@ -11,12 +12,12 @@ use super::{
 };
 use crate::connections::{Charge, Connection};
 
-/// A socket is closed as slow when more events than this wait for it.
+/// A socket is closed as too slow when more than this many bytes of events wait for it.
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
 pub(super) enum MailboxItem {
     Frame(Bytes),
-    /// A frame that only a user who may subscribe to this channel gets.
+    /// A frame about a channel. It is sent only if the user may subscribe to the channel.
     About(Arc<str>, Bytes),
     /// Ends the subscription to this channel.
     End(Arc<str>, UnsubscribeReason),
@@ -87,7 +88,7 @@ impl Mailbox {
         self.contents.lock().closed.clone().map_or(Ok(()), Err)
     }
 
-    /// Takes all letters, or returns why the socket must close. The next change wakes `reader`.
+    /// Takes all queued items, or returns why the socket must close. The next change wakes `reader`.
     pub(super) fn take(&self, reader: &Waker) -> Result<impl Iterator<Item = MailboxItem> + use<>, Refusal> {
         let mut contents = self.contents.lock();
         if let Some(reason) = &contents.closed {

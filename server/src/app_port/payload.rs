@@ -1,7 +1,7 @@
 //! Turns a user's data into a record, and a record into a publication.
 //!
-//! A record has only bytes, so its kind is read from them: JSON, text or binary. Text in a conversation is stored as
-//! `<sender>: <text>`, like that of the other ports.
+//! A record stores only bytes, so its kind is inferred from the content: JSON, text or binary. Text in a conversation is
+//! stored as `<sender>: <text>`, as on the other ports.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -21,7 +21,8 @@ use super::{
     },
 };
 
-/// Deeper JSON counts as text. It could overflow the parser of a reader, again at each recovery.
+/// Maximum nesting depth of JSON. Deeper JSON counts as text, because it could overflow a reader's parser, and would do so
+/// again at each recovery.
 const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ pub(super) enum Payload<'a> {
     Binary(&'a [u8]),
 }
 
-/// Parses JSON that every SDK can read. This leaves out huge numbers and halves of surrogate pairs, too.
+/// Parses JSON, but only if every SDK can read it. Huge numbers and unpaired surrogates are also rejected.
 pub(super) fn safe_json(text: &[u8]) -> Option<Value> {
     fn depth(value: &Value) -> usize {
         match value {
@@ -62,7 +63,7 @@ impl<'a> Payload<'a> {
         })
     }
 
-    /// Reads the body of a record with this header `sender`. Also returns who has sent it.
+    /// Decodes the body of a record. `header` is the value of the record's header `sender`. Returns `(sender, payload)`.
     pub(super) fn stored(body: &'a [u8], topic: &str, header: Option<&'a str>) -> (Option<&'a str>, Self) {
         match str::from_utf8(body) {
             Err(_) => (header, Self::Binary(body)),
@@ -82,7 +83,8 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Returns the body to store. Outside conversations, a text gets the prefix only if it would be misread, like `42`.
+    /// Returns the body to store. Outside conversations, a text gets the prefix `<sender>: ` only if it would otherwise be
+    /// misread. For example, `42` would be read as JSON.
     pub(super) fn body(&self, sender: &str, topic: &str) -> Vec<u8> {
         let is_misread = || Payload::stored(self.bytes(), topic, Some(sender)).1 != *self;
         match self {
@@ -112,12 +114,12 @@ impl<'a> Payload<'a> {
     }
 }
 
-/// Returns the beginning of the stored ids of `user`, so that nobody can use up the id of another user.
+/// Returns the prefix of the stored message ids of `user`. The prefix keeps one user from taking another user's ids.
 pub(super) fn id_prefix(user: &str) -> String {
     format!("{}:", &blake3::hash(user.as_bytes()).to_hex()[..24])
 }
 
-/// Returns a record as users see it. Its key and its other headers stay with the backend.
+/// Returns a record as users see it. Only the backend can see the record's key and its other headers.
 pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
     let body = record.body().unwrap_or_else(|error| {
         tracing::error!(%error, record.topic, record.offset, "delivering a record as the text that its node has sent");

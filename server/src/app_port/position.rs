@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use wiber_client::tails::TopicEnd;
 
-/// One life of a topic in one cluster. Offsets of different epochs have nothing to do with each other.
+/// Identifies one incarnation of a topic in one cluster. Offsets of different epochs cannot be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub cluster: Arc<str>,
@@ -43,8 +43,8 @@ impl From<&TopicEnd> for StoredOffsets {
 }
 
 impl StoredOffsets {
-    /// Returns whether a client that has everything up to `offset` can get all that follows.
-    /// At offset 0 the client has nothing, so any epoch will do.
+    /// Returns whether a client that has all records up to `offset` can get all later records. At offset 0 the client has no
+    /// records, so any epoch is accepted.
     pub(super) fn continues(&self, offset: u64, epoch: &str) -> bool {
         (offset == 0 || epoch == self.epoch.to_string())
             && (self.log_start_offset.saturating_sub(1)..=self.high_watermark).contains(&offset)

@@ -1,6 +1,6 @@
 //! The protocol's codes for a refused command, a closed socket and an ended subscription.
 //!
-//! The SDKs act on the numbers. The texts are for the application's developer, and name nothing of the cluster.
+//! The SDKs act on the numbers. The texts are for the application's developer, and reveal no details of the cluster.
 
 use std::borrow::Cow;
 
@@ -52,7 +52,8 @@ impl Refusal {
     pub(super) const SLOW: Self = Self::new(3008, Cause::Slow, "slow");
     pub(super) const RECONNECT: Self = Self::ordinary(3010, "insufficient state");
     pub(super) const NO_PONG: Self = Self::ordinary(3012, "no pong");
-    /// The protocol's code 3504 would end the client for good, although some of the sockets may be dead.
+    /// Does not use the protocol's code 3504, after which the client would never reconnect. Some of the user's counted
+    /// sockets may already be dead.
     pub(super) const TOO_MANY_SOCKETS: Self =
         Self::new(3013, Cause::Sockets, "this user has too many sockets: close one");
     pub(super) const CROWDED: Self = Self::new(

@@ -12,9 +12,10 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-/// The channel `#<user>` is no topic.
+/// The prefix of a user's personal channel, `#<user>`. This channel is not a topic.
 pub(super) const PERSONAL_PREFIX: &str = "#";
-/// The beginnings of the topics that Wiber makes. Its hidden topics have no valid name.
+/// The prefixes of the topics that Wiber creates itself. Hidden topics are not listed, because their names are invalid
+/// anyway.
 const OWN_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -90,7 +91,7 @@ pub(super) struct Rights {
     pub has_conversations: bool,
     /// The first item that names a channel decides, as in Centrifugo.
     pub caps: Vec<Cap>,
-    /// The claim `channels`, which only subscribes.
+    /// The channels in the claim `channels`, which grants only the right to subscribe.
     pub claimed: Vec<String>,
     /// The claim `allow` of each subscription with a token, while that subscription lasts.
     pub by_token: HashMap<String, Allowed>,
@@ -114,7 +115,7 @@ impl Rights {
     }
 }
 
-/// Returns whether `channel` is the one spelling of a conversation in which `user` takes part.
+/// Returns whether `channel` is the canonical name of a conversation in which `user` takes part.
 pub(super) fn is_conversation_of(user: &str, channel: &str) -> bool {
     people_of(channel).is_some_and(|[first, second]| {
         (first == user || second == user) && topic_of(&first, &second).is_ok_and(|topic| topic == channel)

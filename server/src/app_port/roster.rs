@@ -1,4 +1,5 @@
-//! Who is connected to this gateway, and to which channels. Events that are no records find their sockets here.
+//! Tracks who is connected to this gateway, and to which channels. Also routes all events other than records to their
+//! sockets.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -38,7 +39,8 @@ pub(super) enum WantedEvents {
     Joins,
 }
 
-/// The subscriptions to one channel. Their order lets an event skip all that do not hear it.
+/// The subscriptions to one channel. They are sorted by `WantedEvents`, so that an event can skip all subscriptions that do
+/// not want it.
 type Listeners = BTreeMap<(WantedEvents, u64), (Arc<Who>, Arc<Mailbox>)>;
 
 pub(super) struct Roster {
@@ -50,14 +52,14 @@ pub(super) struct Roster {
     last_id: AtomicU64,
 }
 
-/// One of a user's sockets, until it is dropped.
+/// Counts as one of a user's sockets until it is dropped.
 pub(super) struct RegisteredSocket {
     roster: Arc<Roster>,
     pub account: Arc<Account>,
     id: u64,
 }
 
-/// One of a user's subscriptions, until it is dropped.
+/// Counts as one of a user's subscriptions until it is dropped.
 pub(super) struct Listener {
     roster: Arc<Roster>,
     account: Arc<Account>,
@@ -122,7 +124,7 @@ impl Roster {
         })
     }
 
-    /// Forgets the users that have left and have nothing to pay off.
+    /// Forgets the users who have disconnected and whose rate limits have fully recovered.
     pub(super) fn forget_settled(&self) {
         let now = Instant::now();
         self.accounts.lock().retain(|_, account| !account.is_settled(now));
@@ -236,7 +238,7 @@ fn end(channel: &Arc<str>, listeners: &Listeners, ending: UnsubscribeReason) {
     }
 }
 
-/// Returns JSON from another process. Anything else becomes a string.
+/// Prepares JSON from another process for embedding in a frame. Any other text becomes a JSON string.
 fn embeddable(json: &str) -> Vec<u8> {
     Payload::stored(json.as_bytes(), "", None).1.data(Codec::Json)
 }
@@ -250,7 +252,7 @@ pub(super) fn client_info(who: &Who) -> ClientInfo {
 }
 
 impl RegisteredSocket {
-    /// Closes the socket when its user is removed, also if that has happened since `admission`.
+    /// Closes the socket when its user is removed. This includes a removal between `admission` and this call.
     pub(super) fn watch(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
         self.roster
             .sockets

@@ -84,7 +84,7 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, STRANGER_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count(Cause::Connections))?;
-    // From here on, `eviction` limits the stranger, whatever its address.
+    // From here on, `eviction` limits this unauthenticated socket, whatever its address.
     upgraded.0.cancel();
     Ok(answer)
 }

@@ -37,7 +37,7 @@ pub(super) struct Session {
 }
 
 struct State {
-    /// Cancelled by a token with a good signature. The first `connect` takes it.
+    /// Cancelled when the client sends a token with a valid signature. The first `connect` takes this value.
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,

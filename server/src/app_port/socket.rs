@@ -23,9 +23,10 @@ use super::{
 };
 use crate::ws::{Received, Socket, Violation, on_grid};
 
-/// The size of a frame before `connect` has succeeded.
+/// Maximum size of a frame before `connect` has succeeded.
 pub(super) const STRANGER_FRAME_BYTES: usize = 64 << 10;
-/// A stranger has no account, so each of its frames and commands beyond the first few waits this long.
+/// The delay for each frame and command of an unauthenticated socket, after the first few. Such a socket has no account with
+/// rate limits.
 const STRANGER_PAUSE: Duration = Duration::from_millis(100);
 const STRANGER_INPUTS: u8 = 16;
 
@@ -35,7 +36,7 @@ type End = Option<Refusal>;
 pub(super) struct UserSocket {
     socket: Socket,
     session: Arc<Session>,
-    /// Completes when a socket without a valid token must go.
+    /// Completes when a socket without a valid token must be closed.
     eviction: Option<BoxFuture<'static, Refusal>>,
     free_inputs: u8,
     /// The rest of the newest frame.
@@ -43,7 +44,7 @@ pub(super) struct UserSocket {
     /// A command, or the pause of a user who sends too fast.
     running: Option<AbortOnDropHandle<()>>,
     ping_at: Instant,
-    /// When the gateway sent the ping since which it has heard nothing.
+    /// When the gateway sent a ping, if it has received nothing from the client since then.
     unanswered_since: Option<Instant>,
 }
 
@@ -124,7 +125,7 @@ impl UserSocket {
         self.session.mailbox.check_open()?;
         let command = self.session.mailbox.codec.take(&mut self.commands)?;
         if self.commands.is_empty() {
-            // An empty rest would still hold the memory of its frame.
+            // Even an empty slice would keep the whole frame in memory.
             self.commands = Bytes::new();
         }
         match (command.id, command.into_request()) {
@@ -160,7 +161,7 @@ impl UserSocket {
     fn keep_time(&mut self) -> Result<Instant, Refusal> {
         let (now, valid_ms) = (Instant::now(), self.session.expire()?);
         if now >= self.ping_at {
-            // The answer is late if the ping waits behind records, or the answer behind commands.
+            // A late answer is excused if the ping is queued behind records, or if the answer is queued behind commands.
             let is_excused = self.running.is_some()
                 || !self.commands.is_empty()
                 || self.session.mailbox.connection.resumed_at() > self.unanswered_since;

@@ -31,17 +31,17 @@ use crate::{
     people::{Admission, NotAdmitted, People, PresenceGuard, Who},
 };
 
-/// Beyond this many topics in one period, the cluster is asked at each use.
+/// Maximum number of topics that are cached in one period. For further topics, the gateway asks the cluster at each use.
 const MAX_KNOWN_TOPICS: usize = 20_000;
-/// A node answers the reads of a connection one after the other, also those whose callers have given up. So only this many
-/// reads of users are under way, and those of the backend wait behind no more.
+/// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other, even
+/// if their callers have given up. So this limit bounds how many reads of users can delay a read of the backend.
 const STRONG_TURNS: usize = 4;
 const LOCAL_TURNS: usize = 16;
 /// A read that gets no turn in this time is refused, because its SDK would give up before the answer.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
-/// A longer list of present clients is refused, because it would end the socket of Python's SDK.
+/// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
-/// The size of a client in that list, without its name and `info`.
+/// The size of one client in the list of present clients, without its name and `info`.
 const CLIENT_BYTES: usize = 100;
 /// The health check waits this long, which is more than an election takes.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ pub(super) struct Store {
     queue_check: QueueCheck,
     strong_turns: Semaphore,
     local_turns: Semaphore,
-    /// Topics that exist and are no queue. [`Self::review_queues`] forgets them.
+    /// A cache of the topics that exist and are not queues. [`Self::review_queues`] clears it.
     plain_topics: Mutex<HashSet<String>>,
     queues: Mutex<Arc<HashSet<String>>>,
     logged: Mutex<LogInterval>,
@@ -91,7 +91,7 @@ impl Store {
 
     /// Returns whether the gateway reaches a majority, without which it admits nobody.
     pub(super) async fn is_ready(&self) -> bool {
-        // Any user will do: all checks of one moment share a strong read.
+        // The user's name does not matter here. Concurrent checks share one strong read.
         matches!(
             timeout(READY_TIMEOUT, self.client.removal_of("-")).await,
             Ok(Ok(_))
@@ -160,7 +160,8 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // History relies on the strong read of the check: without a majority, an extent can be outdated.
+                // History must not use the cache. It relies on the strong read of the queue check, because without a
+                // majority a topic's extent can be outdated.
                 || right != Right::History && self.is_plain(channel)
                 || !self
                     .queue_check
@@ -197,7 +198,8 @@ impl Store {
         self.plain_topics.lock().contains(topic)
     }
 
-    /// Call this only after the cluster has said so. A use of the entry must not renew it.
+    /// Caches that `topic` is not a queue. Call this only after the cluster has confirmed it. A cache hit must not renew the
+    /// entry.
     fn note_plain(&self, topic: &str) {
         let mut topics = self.plain_topics.lock();
         if topics.len() < MAX_KNOWN_TOPICS {
@@ -220,7 +222,8 @@ impl Store {
         )
     }
 
-    /// Tells the operator what a user must not learn, such as the addresses of nodes.
+    /// Logs `error` for the operator, and returns `refusal`. The error may contain details that a user must not see, such as
+    /// the addresses of nodes.
     fn logged(&self, error: &dyn Display, refusal: Refusal) -> Refusal {
         if self.logged.lock().has_passed(Instant::now()) {
             tracing::warn!("a request on the port for applications' users failed: {error}");

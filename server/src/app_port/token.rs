@@ -10,13 +10,15 @@ use super::{
     rights::{Allowed, Cap},
 };
 
-/// Every gateway keeps the `info` of each present client.
+/// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
 /// How far `iat` may be ahead. A token from the future would outlive the removal of its user.
 const MAX_AHEAD_MS: i64 = 10_000;
-/// The year 10000. A later `exp` was given in milliseconds, and would never expire.
+/// The latest accepted `exp`: the year 10000. A later value must have been given in milliseconds by mistake, and would never
+/// expire.
 const LATEST_EXP_MS: i64 = 253_402_300_800_000;
-/// An SDK is told to refresh its token this long before `exp`, or after three quarters of a shorter time.
+/// An SDK is told to refresh its token this long before `exp`. A short-lived token is refreshed after three quarters of its
+/// remaining time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
 /// Timers of some SDKs overflow beyond 2³¹ ms.
 const MAX_TTL_S: u32 = 2_000_000;
@@ -48,7 +50,7 @@ pub(super) struct Claims {
     pub allow: Option<Allowed>,
 }
 
-/// Returns the rule of the first claim that has the wrong form.
+/// Finds the first malformed claim, and returns the rule that it breaks.
 fn malformed(given: &Value) -> &'static str {
     let rules = [
         ("exp", "`exp` must be a number"),
@@ -72,7 +74,7 @@ fn malformed(given: &Value) -> &'static str {
 }
 
 impl Claims {
-    /// Verifies a connection token, or with `channel` a subscription token.
+    /// Verifies a connection token. If `channel` is given, verifies a subscription token instead.
     pub(super) fn verify(
         keys: &Keys,
         token: &str,

@@ -17,7 +17,7 @@ pub(super) struct User {
     pub who: Arc<Who>,
     pub account: Arc<Account>,
     pub rights: RwLock<Rights>,
-    /// Records that are read for the user count towards its budget.
+    /// Records that are read for the user count towards this connection's memory budget.
     pub connection: Arc<Connection>,
 }
 

@@ -16,7 +16,7 @@ use super::refusal::Refusal;
 
 /// The WebSocket subprotocol with which a client chooses Protobuf.
 pub(super) const PROTOBUF_PROTOCOL: &str = "centrifuge-protobuf";
-/// A client need not name this one.
+/// The WebSocket subprotocol for JSON. JSON is the default, so a client need not request it.
 pub(super) const JSON_PROTOCOL: &str = "centrifuge-json";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,8 @@ impl Codec {
             Self::Json => {
                 let mut json =
                     serde_json::to_vec(reply).expect("replies for JSON clients embed only valid JSON");
-                // SDKs split a frame at line ends. In valid JSON, those are only white space of embedded values.
+                // SDKs split a frame at line ends. Removing line ends is safe, because in valid JSON they occur only as
+                // white space in embedded values.
                 json.retain(|byte| !matches!(byte, b'\n' | b'\r'));
                 json.into()
             }

@@ -17,7 +17,7 @@ use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};
 
 use super::event_texts::EventText;
 
-/// Every node gains cluster time soon after its start. This is listed only if it happens later than this.
+/// Every node gains cluster time soon after its start. An event is listed only if the node needs longer than this time.
 const USUAL_START_MS: u64 = 5_000;
 
 /// The text of an event about a clock, and the id of the node that the clock belongs to.

@@ -40,7 +40,7 @@ struct TrackedNode {
     view: NodeView,
     reports: Reports,
     liveness: Liveness,
-    /// The status as far as cluster events have told it.
+    /// The node's status as the cluster events have reported it so far.
     listed: Option<NodeStatus>,
     throttle: Throttle,
     /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
@@ -52,8 +52,8 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// Set once a cluster event has said why the node takes no part in the cluster: the process id, whether the
-    /// reason was the node's own, and the node's standing. A change of any of them is a new event.
+    /// `(process id, whether the node gave the reason itself, standing)`. Set once a cluster event has said why the node
+    /// takes no part in the cluster. If any of the three values changes, a new event is listed.
     explained: Option<(u32, bool, Standing)>,
 }
 

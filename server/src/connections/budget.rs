@@ -1,7 +1,7 @@
 //! Limits the memory of everything that waits for the gateway's clients: records in the client library, and output.
 //!
-//! Small records always flow, a few for each client. Large records and pages are received only when there is room, and
-//! while anything waits for room, clients that do not read lose their connection.
+//! Each client can always receive a few small records. Large records and pages are received only when the budget has room.
+//! While anything waits for room, clients that do not read lose their connection.
 
 use std::sync::{
     Arc,
@@ -12,13 +12,15 @@ use tokio::sync::{Mutex, Notify};
 use wiber_client::{Holding, Need};
 use wiber_protocol::record::MAX_BODY_BYTES;
 
-/// The limit for what is held and reserved together.
+/// The limit for the sum of used and reserved memory.
 pub(super) const MAX_BYTES: usize = 128 << 20;
-/// Above this total, nothing reads far ahead of its client. Records that wait for their order take as much at most.
+/// Above this total, no subscription reads far ahead of its client. The same limit applies to the records that are held back
+/// for reordering.
 const SCARCE_BYTES: usize = 24 << 20;
-/// While room is awaited, clients are disconnected down to this total. The largest page fits then.
+/// While anything waits for room, clients are disconnected until the total is down to this value. The largest page then
+/// fits.
 const RELIEVED_BYTES: usize = 2 * SCARCE_BYTES;
-/// Large pages leave this much for everything else.
+/// Large pages must leave this much of the budget free for everything else.
 const SPARED_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
@@ -28,12 +30,12 @@ pub(super) struct Budget {
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
-    /// Each kind of need has a queue, and the first ones of these queues take turns. So a crowd of new streams does not
-    /// hold up a request, or a stream whose client has read its earlier records.
+    /// One queue for each kind of `Need`. The heads of the queues take turns. So many new streams cannot delay a request, or
+    /// a stream whose client has read its earlier records.
     queues: [Mutex<()>; 5],
     turn: Mutex<()>,
     awaited: AtomicUsize,
-    /// What each reservation adds for messages above the default limit.
+    /// The extra bytes that each reservation needs if messages may be larger than the default limit.
     extra_bytes: usize,
     released: Notify,
 }
@@ -115,7 +117,7 @@ impl Budget {
         }
     }
 
-    /// Waits for room and reserves it. `is_first` says that the client has not had any room before.
+    /// Waits for room and reserves it. `is_first` is true for the client's first reservation.
     pub(super) async fn reserve(self: &Arc<Self>, need: Need, is_first: bool) -> Reservation {
         // A record exists twice for a moment: as received, and parsed or as output.
         let (queue, bytes, limit) = match need {
@@ -135,7 +137,8 @@ impl Budget {
         loop {
             let released = self.released.notified();
             let within = |reserved: usize| {
-                // Half-received lines are freed only with room, so they must not keep out the only reservation.
+                // If nothing else is reserved, ignore the memory of half-received lines. Freeing that memory needs a
+                // reservation, so it must not block the first one.
                 let ignored = if reserved == 0 {
                     self.receiving.load(SeqCst)
                 } else {

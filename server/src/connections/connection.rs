@@ -25,22 +25,24 @@ use super::{Connections, Waiting};
 
 /// A connection receives no further record while this much waits for its client.
 const AHEAD_BYTES: usize = 2 << 20;
-/// The same while memory is scarce.
+/// Used instead of `AHEAD_BYTES` while memory is scarce.
 const SCARCE_AHEAD_BYTES: usize = 8 << 10;
-/// While others need its memory or its connection, a client that has taken nothing for this long is disconnected.
+/// A client that has read nothing for this long is disconnected if other clients need its memory or its connection.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The same for a client that has read on after a pause. TCP shows the progress of a slow reader only in large steps.
+/// Used instead of `PATIENCE` for a client that has resumed reading after a pause. TCP shows the progress of a slow reader
+/// only in large steps.
 const SLOW_PATIENCE: Duration = Duration::from_secs(8);
-/// Readers wait longer before they reconnect to a node for each so many connections.
+/// The wait before a reader reconnects to a node grows by one step for every `CROWD` open connections.
 const CROWD: usize = 1_000;
-/// Further clients share their subscriptions, and do not reconnect one by one.
+/// The wait before reconnecting grows by at most this many steps. Further clients share their subscriptions, and do not
+/// reconnect one by one.
 const MAX_CROWDS: usize = 12;
 
-/// An extension of each request.
+/// The state of one client's connection. Each request carries it as an extension.
 pub(crate) struct Connection {
     pub(crate) all: Arc<Connections>,
     peer: Option<SocketAddr>,
-    /// Everything that counts towards the budget, and the part of it that only waits for the client.
+    /// All bytes that count towards the budget. `queued_bytes` is the part that only waits for the client to read it.
     held_bytes: AtomicUsize,
     queued_bytes: AtomicUsize,
     has_had_room: AtomicBool,
@@ -51,7 +53,8 @@ pub(crate) struct Connection {
 }
 
 struct State {
-    /// The number of requests in progress, and of places among the waiting clients.
+    /// The number of requests in progress. `places` is the number of places that the connection holds among the waiting
+    /// clients.
     requests: usize,
     places: usize,
     /// When the connection was accepted, or its last request ended.
@@ -69,12 +72,13 @@ pub(super) struct Stall {
     pub bytes: usize,
     pub time: Duration,
     pub is_excused: bool,
-    /// Whether the client must give way to others.
+    /// Whether the stall has lasted so long that the client may be disconnected in favour of others.
     pub is_long: bool,
 }
 
 impl Connection {
-    /// Creates a connection that no limit counts. Without `peer`, it stands for the reads that belong to no single client.
+    /// Creates a connection that counts towards no connection limit. If `peer` is `None`, it accounts for the reads that
+    /// belong to no single client.
     pub(crate) fn new(all: &Arc<Connections>, peer: Option<SocketAddr>) -> Arc<Self> {
         Arc::new(Self {
             all: all.clone(),
@@ -108,7 +112,7 @@ impl Connection {
         }
     }
 
-    /// Waits until the connection must be dropped, or has been.
+    /// Waits until the connection must be closed or is already closed.
     pub(crate) async fn closed(&self) {
         self.closed.cancelled().await;
     }
@@ -178,7 +182,8 @@ impl Connection {
         })
     }
 
-    /// Returns since when the connection could give way to a new one: it has no request, or nobody reads the answer.
+    /// Returns since when the connection has been idle, so that a new one may replace it. A connection is idle if it has no
+    /// request, or if its client does not read the answer.
     pub(super) fn idle_since(&self, now: Instant) -> Option<Instant> {
         let (requests, since) = {
             let state = self.state.lock();

@@ -1,4 +1,5 @@
-//! Limits the clients that keep their connection for long. They never get all connections, so requests always find one.
+//! Limits the number of long-lived connections. They can never use up all connections, so there is always room for ordinary
+//! requests.
 
 use std::sync::{
     Arc,
@@ -9,9 +10,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
 
-/// The limit for each kind whose clients take memory or processor time outside the budget.
+/// The limit for each kind of waiting client that uses memory or processor time outside the budget.
 const MAX_COSTLY: usize = 512;
-/// The limit for each kind whose clients each wait at a node, which allows a user 16,384 channels.
+/// The limit for each kind of waiting client that needs its own channel to a node. A node allows 16,384 channels per user.
 const MAX_AT_NODES: usize = 12_000;
 
 /// What a client waits for.
@@ -54,7 +55,7 @@ impl Waiting {
     }
 }
 
-/// A limit, and the places that are left of it.
+/// `(limit, remaining places)`.
 struct Pool(usize, Arc<Semaphore>);
 
 impl Pool {

@@ -18,8 +18,9 @@ use tokio::{
 
 use super::{Connection, Connections};
 
-/// The kernel takes no further output while this much of it is unsent. Otherwise it takes megabytes for each client that
-/// does not read, and reports progress only after a third of them has gone (`tcp_notsent_lowat` in its `ip-sysctl.rst`).
+/// The kernel accepts no further output while this many bytes are unsent. By default it would buffer megabytes for each
+/// client that does not read, and report progress only after sending a third of them (see `tcp_notsent_lowat` in the
+/// kernel's `ip-sysctl.rst`).
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 32 << 10;
 
@@ -39,7 +40,7 @@ impl CountedSocket {
         all: &Arc<Connections>,
         slot: OwnedSemaphorePermit,
     ) -> Self {
-        // An error is ignored: without the option, a slow reader only has to be faster.
+        // Ignore an error. Without the option, a slow client only has to read somewhat faster to stay connected.
         #[cfg(target_os = "linux")]
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
         let (connection, id) = (

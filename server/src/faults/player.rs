@@ -143,8 +143,8 @@ async fn heal_early(healer: Option<(JoinHandle<()>, CancellationToken)>) {
     }
 }
 
-/// Sends one message straight to a leader, where it becomes a doomed entry if that leader was just cut off. The timed
-/// publishes may go through a node on the other side.
+/// Sends one message directly to a leader. If that leader was just cut off, the entry can never be committed. The timed
+/// publishes may not show this, because they can go through a node on the other side of the partition.
 async fn publish_at(leader: NodeSpec) {
     let sending = async {
         let (mut incoming, mut outgoing) = Outside::connect(&wiber_net::login::connector(), &leader).await?;

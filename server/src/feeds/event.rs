@@ -22,7 +22,7 @@ pub(crate) enum Event {
 }
 
 pub(crate) struct Notice {
-    /// Never a record.
+    /// The subscription's event, which is never a record.
     pub event: SubscriptionEvent,
     /// Comes with `Skipped` if the topic began at offset 1 again.
     pub restart: Option<Restart>,
@@ -52,9 +52,9 @@ pub(crate) enum Encoding {
 pub(crate) struct Record {
     details: Box<RecordDetails>,
     encoded: [OnceLock<Bytes>; Encoding::AppProtobuf as usize + 1],
-    /// The memory without the encodings.
+    /// The record's size in memory, without its encodings.
     pub(super) bytes: usize,
-    /// The sum in which the record and its encodings count while they exist.
+    /// The shared byte counter. The record and its encodings count towards it while they exist.
     total: Option<Arc<AtomicUsize>>,
 }
 

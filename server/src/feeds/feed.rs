@@ -1,6 +1,7 @@
 //! The recent records of one subscription, and the readers that wait for more. Does no I/O and reads no clock.
 //!
-//! A *position* is an offset, or a Lamport time for a pattern of topics. That of a reader is the lowest one that it still wants.
+//! A *position* is an offset, or a Lamport time for a pattern of topics. A reader's position is the lowest position that it
+//! still wants.
 
 #[cfg(test)]
 mod tests;
@@ -42,7 +43,7 @@ impl Ending {
     }
 }
 
-/// Tells a feed's topic from earlier and later topics of the same name.
+/// Distinguishes a feed's topic from earlier and later topics of the same name.
 #[derive(Clone)]
 pub(super) struct Numbering {
     pub cluster: Arc<str>,
@@ -68,7 +69,8 @@ impl Numbering {
         }
     }
 
-    /// Returns whether a node still has an earlier topic. All topics of log format 1 name the entry 0.
+    /// Returns whether a node still has an earlier topic of the same name. In log format 1, every topic reports 0 as the
+    /// index of its creation.
     pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
@@ -89,9 +91,9 @@ struct State {
     first: u64,
     next: u64,
     numbering: Numbering,
-    /// `None` without a connection.
+    /// The node that the feed is connected to, if any.
     node: Option<Arc<str>>,
-    /// The number of failures of the connection, and the last one.
+    /// How often the connection has failed. `failure` describes the last failure.
     failures: u32,
     failure: Arc<str>,
     ending: Option<Ending>,
@@ -168,7 +170,8 @@ impl Feed {
         }
     }
 
-    /// Notes that `node` delivers from `next` on, and that the topic had not begun again at `log_index`.
+    /// Notes that `node` delivers records from the position `next` on, and that the topic's offsets had not restarted as of
+    /// `log_index`.
     pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
         self.change(|state| {
             state.node = Some(node);
@@ -217,7 +220,7 @@ impl Feed {
             && cluster == Some(&state.numbering.cluster)
     }
 
-    /// Returns the ending that `end` proves, although the feed's own node has not reported it yet.
+    /// Returns why the feed must end if `end` shows that it is outdated. The feed's own node may not have reported this yet.
     pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<Ending> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
@@ -232,7 +235,7 @@ impl Feed {
 pub(super) enum Turn {
     Connected(Arc<str>),
     Disconnected(Arc<str>),
-    /// The record at the seat's position, and the number of records behind it. The reader moves the position on.
+    /// The record at the seat's position, and the number of records after it. The reader must advance the position.
     Record(Arc<Record>, u64),
     /// The records below this position are only in the log.
     Behind(u64),
@@ -246,11 +249,12 @@ pub(super) struct Seat {
     feed: Arc<Feed>,
     id: SeatId,
     pub position: u64,
-    /// Records below this position were stored before the reader came. They may be deleted by now, which only the log knows.
+    /// Records below this position were stored before the reader joined. Only a read of the log can show whether they still
+    /// exist.
     floor: u64,
-    /// The reader's key, and the position up to which it has slept through the records of other keys.
+    /// The reader's key, and the position up to which records of other keys were skipped without waking the reader.
     key: Option<(Arc<str>, Arc<AtomicU64>)>,
-    /// What the reader was told last.
+    /// The connection state that was last reported to the reader.
     pub is_connected: bool,
     deletions: u32,
     failures: u32,

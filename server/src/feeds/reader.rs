@@ -1,4 +1,5 @@
-//! One client's subscription. It finds its start, takes a seat in a feed, and leaves it when the feed cannot serve it.
+//! One client's subscription. The reader finds its start position and joins a feed. It leaves the feed if the feed can no
+//! longer serve it.
 
 mod alone;
 mod paging;
@@ -32,7 +33,7 @@ use super::{
 };
 use crate::connections::Connection;
 
-/// The wait before a reader asks for its topic's end again. It is longer in a crowd.
+/// The wait before a reader asks for its topic's end again. The wait is longer when many clients are connected.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
@@ -82,7 +83,8 @@ impl Reader {
         self.cluster.as_deref()
     }
 
-    /// Returns the topic's end when the reader began, or when the topic began again. Only the readers of a topic's feed know it.
+    /// Returns the topic's end at the time when the reader started, or when the topic's offsets restarted. Only readers of a
+    /// single topic's feed know this value.
     pub(crate) fn topic_end(&self) -> Option<&TopicEnd> {
         self.end.as_ref()
     }
@@ -97,7 +99,7 @@ impl Reader {
         self.phase = Phase::Alone(alone);
     }
 
-    /// Notes the client's cluster. Ends the reader and returns false if that is another one than before.
+    /// Notes the client's cluster. If the cluster has changed, ends the reader and returns false.
     fn stays_in_cluster(&mut self) -> bool {
         let now = self.wanted.feeds.tails.cluster();
         if self.cluster.is_some() && self.cluster != now {
@@ -228,7 +230,7 @@ fn opening(wanted: &Wanted, start: SubscribeStart, is_retry: bool) -> Phase {
         }
         feeds.tails.end_of(&topic).await
     };
-    // A task asks, so that a reader that is not polled blocks no place in the queue of questions.
+    // Ask in a separate task, so that a reader that is not polled does not block the queue of questions.
     let asking = AbortOnDropHandle::new(tokio::spawn(asking));
     let answer = async {
         tokio::select! {

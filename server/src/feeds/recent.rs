@@ -15,7 +15,8 @@ use wiber_client::RecordDetails;
 
 use super::{event::Record, feed::Feed};
 
-/// Beyond these limits, a reader gets a record from the log.
+/// The limits for the records of all feeds together. Beyond them, old records are dropped, and readers get them from the
+/// log.
 const MAX_BYTES: usize = 32 << 20;
 const MAX_AGE: Duration = Duration::from_secs(10);
 

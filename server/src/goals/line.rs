@@ -7,7 +7,7 @@ use tokio::{io::AsyncWriteExt as _, time::Instant};
 use tokio_util::codec::{FramedRead, LinesCodec};
 use wiber_client::{Incoming, NodeSpec, Outgoing, Outside};
 
-/// A longer line fails the scene, whose own messages have a few bytes.
+/// Maximum length of a line. A longer line fails the scene. The scene's own messages have only a few bytes.
 const MAX_LINE_BYTES: usize = 16 << 10;
 
 pub(super) struct Line {

@@ -8,7 +8,7 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::{line::Exchange, stage::Stage};
 
-/// A successful read is timed this often, because one time of less than a millisecond is mostly noise.
+/// A successful read is timed this many times, because a single measurement below a millisecond is mostly noise.
 const ROUNDS: usize = 31;
 /// The number of earlier rounds, which warm the connection up and do not count.
 const WARM_UP: usize = 4;
@@ -48,7 +48,7 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     })
 }
 
-/// Reads in both ways, while the cluster has acknowledged `stored` messages.
+/// Does a local and a strong read. `stored` is the number of messages that the cluster has acknowledged.
 async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
     let node = &stage.cast.target;
     let [local, strong] = medians(stage).await?;
@@ -65,8 +65,8 @@ async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<Read
     })
 }
 
-/// Returns the local and the strong read with the median time. They take turns, so that a busy moment slows both. A
-/// refused read is returned instead, and is not repeated.
+/// Returns the local and the strong read with the median duration. The two kinds alternate, so that a busy moment slows
+/// both. If a read is refused, returns the refusal in its place and does not repeat that read.
 async fn medians(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
     let mut line = stage.connect(&stage.cast.target).await?;
     let mut kinds = [("local", Vec::new()), ("strong", Vec::new())];

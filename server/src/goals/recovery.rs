@@ -1,4 +1,5 @@
-//! Kills a node, stores messages without it, and reports what it finds on its disk and what it fetches.
+//! Kills a node and stores messages while it is down. Then reports which entries the restarted node finds on its disk, and
+//! which it fetches.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +13,7 @@ use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
 
 use super::stage::Stage;
 
-/// The number of messages before the kill, and in all.
+/// The number of messages before the kill. `ALL` is the total number.
 const EARLY: u64 = 3;
 const ALL: u64 = 8;
 /// The figure gets at most this many found entries, and as many fetched ones.

@@ -20,13 +20,14 @@ use super::{
 };
 use crate::{cluster::now_ms, faults::Faults, own_cluster::OwnCluster};
 
-/// The description of a scene's topic. No topic without it is deleted.
+/// The description that marks a scene's topic. Only topics with this description are deleted.
 const MARK: &str = "a scene of the Goals page";
 /// A scene deletes at most this many topics that crashed gateways left behind.
 const LEFTOVERS: u64 = 100;
-/// A younger topic may belong to a scene that another gateway still plays. The rest is room for clocks that differ.
+/// The minimum age of a leftover topic. A younger topic may belong to a scene that another gateway is still playing. The
+/// value includes a margin for clock differences.
 const LEFTOVER_AGE_S: i64 = 600;
-/// How long a scene waits for one thing to happen, and how often it looks.
+/// How long a scene waits for a condition. It checks the condition every `POLL_INTERVAL`.
 const PATIENCE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -84,7 +85,7 @@ impl Stage {
         });
     }
 
-    /// Adds an error to the run, after the words `failure`.
+    /// If `result` is an error, adds it to the run, prefixed with the text `failure`.
     pub(super) fn report(&self, failure: &str, result: anyhow::Result<()>) {
         if let Err(error) = result {
             let problem = format!("{failure}: {}.", format!("{error:#}").trim_end_matches('.'));
@@ -220,7 +221,7 @@ impl Stage {
             return Ok(());
         };
         match self.act(action, "runs again").await {
-            // In the wrong state, somebody else has acted on the node meanwhile.
+            // `WrongState` means that somebody else has acted on the node meanwhile.
             Ok(()) | Err(ServiceError::WrongState(_)) => self.changes.lock().revival = None,
             Err(error) => return Err(error.into()),
         }

@@ -112,7 +112,7 @@ pub(super) async fn check(
             .grant(token)
             .or_else(|| access.keyring.session(token))
     });
-    // A ticket's limits also hold on the gateway's machine, where developers try them.
+    // A ticket's restrictions also apply on the gateway's own machine, because developers test tickets there.
     let grant = match grant.map(Ok).or(ticket).transpose() {
         Ok(grant) => grant,
         Err(denied) => {
@@ -196,7 +196,8 @@ pub(super) async fn check_role(
     }
 }
 
-/// Returns a request that the gateway sends to itself for the user whose own request has the extensions `user`.
+/// Builds a request that the gateway sends to itself on behalf of a user. `user` has the extensions of the user's original
+/// request.
 pub(super) fn inner_request(user: &Extensions) -> Option<request::Builder> {
     let (role, is_local) = (*user.get::<UserRole>()?, *user.get::<IsLocal>()?);
     let connection = user.get::<Arc<Connection>>()?.clone();

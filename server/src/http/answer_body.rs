@@ -1,4 +1,4 @@
-//! Makes the body of every answer count towards the budget, part by part until each is sent.
+//! Counts the body of every answer towards the memory budget. Each part counts until it is sent.
 
 use std::{
     pin::Pin,

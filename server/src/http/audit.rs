@@ -55,7 +55,7 @@ const ROUTINE: &[&str] = &[
     "/login",
     "/logout",
 ];
-/// The ends of the paths whose argument `id` is a part of a message, which no line shows.
+/// The suffixes of the paths whose argument `id` is part of a message. Audit lines must not show this argument.
 const JOB_REQUESTS: [&str; 4] = [
     "/job/cancel",
     "/job/retry",
@@ -64,12 +64,12 @@ const JOB_REQUESTS: [&str; 4] = [
 ];
 /// The socket whose parameters can change the settings of a group.
 const MEMBER_SOCKET: &str = "/live/records/{pattern}";
-/// The arguments in a larger body are not shown.
+/// Maximum size of a body whose arguments are shown in the audit line.
 const MAX_BODY_BYTES: usize = 64 << 10;
-/// Only the end of a longer list of proxies is shown. The client can write the start.
+/// Maximum length of the logged list of proxies. A longer list keeps only its end, because the client can forge its start.
 const MAX_FORWARDED_BYTES: usize = 200;
 
-/// The audit log, and the methods and paths that get a line.
+/// The audit log, and the methods and paths that are audited.
 pub(super) struct Audited {
     audit: Arc<Audit>,
     routes: Vec<(Method, String)>,
@@ -89,7 +89,7 @@ impl Audited {
         Arc::new(Self { audit, routes })
     }
 
-    /// Returns the route of a request that gets a line.
+    /// Returns the request's route, or `None` if the request is not audited.
     fn route<'a>(&self, request: &'a Request) -> Option<&'a str> {
         let (method, path) = (
             request.method(),
@@ -107,7 +107,7 @@ impl Audited {
     }
 }
 
-/// Reports the refusals that got no line. Never returns.
+/// Periodically reports how many refusals were left out of the audit log. Never returns.
 pub(crate) async fn end_periods(audit: Arc<Audit>) {
     loop {
         tokio::time::sleep(PERIOD).await;
@@ -115,7 +115,7 @@ pub(crate) async fn end_periods(audit: Arc<Audit>) {
     }
 }
 
-/// An extension of a request that gets a line.
+/// The pending audit line, which an audited request carries as an extension.
 #[derive(Clone)]
 struct AuditLine(Arc<Mutex<Option<Entry>>>);
 
@@ -173,7 +173,7 @@ pub(super) async fn log(
             entry.mark_routine();
         }
         entry.end(match response.status() {
-            // A 503 can also follow the first steps of an action.
+            // A 503 can also occur after the first steps of an action have taken effect.
             StatusCode::INTERNAL_SERVER_ERROR
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
@@ -184,8 +184,8 @@ pub(super) async fn log(
     response
 }
 
-/// Lets the line of a request, if it gets one, show the arguments in its body. This hides the size of the body, so the limit
-/// calls it after its own checks.
+/// If the request is audited, wraps its body so that the audit line shows the arguments in it. The wrapper hides the body's
+/// size, so `body::limit` calls this function after its own checks.
 pub(super) fn note_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;

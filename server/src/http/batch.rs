@@ -43,7 +43,7 @@ async fn publish(
     JsonBody(Batch { messages }): JsonBody<Batch>,
 ) -> Result<Json<BatchPublished>, ApiError> {
     let client = gateway.messages.running_client()?;
-    // With one new id, the batch cannot repeat an earlier request.
+    // If the gateway generates any of the ids, the batch cannot be a retry of an earlier request.
     let is_new = messages.iter().any(|message| message.id.is_none());
     let with_id = |mut message: BatchMessage| {
         let id = message.id.get_or_insert_with(|| client.make_id()).clone();

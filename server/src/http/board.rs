@@ -30,7 +30,7 @@ use crate::{
 
 /// A search for matching jobs begins no further page after this time. Its client then sends the next request.
 pub(super) const SEARCH_TIME: Duration = Duration::from_millis(700);
-/// NATS has no pause without an end.
+/// NATS requires an end time for every pause, so an indefinite pause uses this date.
 const FAR_FUTURE: &str = "2200-01-01T00:00:00Z";
 pub(super) const FIND: TextRule = ("a text of 1 to 256 bytes", |text| {
     (1..=MAX_FIND_BYTES).contains(&text.len())
@@ -59,7 +59,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .errors(&[504])
 }
 
-/// Lists the jobs of a query whose error has a kind. It may take several pages to find one.
+/// Lists the jobs that match a query and have a given kind of error. Finding one such job may take several pages.
 pub(super) async fn search(
     group: &Group,
     mut query: JobQuery,
@@ -92,7 +92,8 @@ pub(super) async fn search(
     }
 }
 
-/// Returns the query for the jobs of a state behind a position. For dead jobs, that is an offset of their dead letters.
+/// Returns the query for the jobs in `state` after the position `after`. For dead jobs, the position is an offset in the
+/// dead-letter topic.
 fn query_of(state: JobState, after: u64) -> JobQuery {
     let mut query = JobQuery::default();
     (query.state, query.limit) = (Some(state), Some(MAX_LISTED_JOBS));
@@ -218,8 +219,8 @@ async fn handle(
     Ok(Json(handled))
 }
 
-/// Redrives the sorted dead letters, except those of a former topic. One of these makes a node refuse a whole request. They
-/// come first, so halving finds their end.
+/// Redrives the dead letters at the sorted `offsets`. Skips letters from a deleted topic of the same name, because one such
+/// letter makes a node refuse the whole request. These letters come first, so a binary search finds where they end.
 async fn redrive_current(group: &Group, offsets: &[u64]) -> Result<Settled, WorkError> {
     let (mut total, mut open, mut first) = (Settled::default(), 0..offsets.len(), 0);
     while !open.is_empty() && !total.is_full {
@@ -280,7 +281,7 @@ async fn pause(
 
 #[derive(JsonSchema)]
 struct Dismiss {
-    /// The harms with commas between them, such as `lost,dead`. Without any, all are shown again.
+    /// The harms to dismiss, separated by commas, such as `lost,dead`. If none is given, all harms are shown again.
     harms: Option<String>,
 }
 

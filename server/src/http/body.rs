@@ -28,14 +28,14 @@ use crate::{
     request::{ApiError, Arguments, FromParams, Params},
 };
 
-/// A request's body may be this many times as large as a message of 1 MiB, or of a higher limit. So the largest message fits, even if
-/// JSON escapes triple its size, as in `\u00e9` for `é`.
+/// Maximum size of a request's body, as a multiple of 1 MiB or of the message size limit, whichever is higher. So the
+/// largest message fits, even if JSON escapes triple its size, as in `\u00e9` for `é`.
 const BODY_FACTOR: usize = 4;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Requests wait while the large bodies of others add up to this size. A body of unknown size counts as the largest
-/// until it is read.
+/// Maximum total size of the large bodies of all requests. Further requests wait. A body of unknown size counts as having
+/// the maximum size until it is read.
 const ALL_BODIES_BYTES: usize = 1 << 30;
 /// A body up to this size never waits.
 const SMALL_BODY_BYTES: u32 = 16 << 10;
@@ -86,7 +86,7 @@ pub(super) async fn limit(
         }))
     });
     let response = next.run(super::audit::note_arguments(request)).await;
-    // Handlers report a failed read in their own ways, server functions as invalid arguments.
+    // Each handler reports a failed read differently. Server functions, for example, report it as invalid arguments.
     if was_too_large.load(Ordering::Relaxed) {
         too_large(max_bytes).into_response()
     } else {
@@ -94,7 +94,8 @@ pub(super) async fn limit(
     }
 }
 
-/// Returns a body that, when it is dropped, shrinks `room` to the bytes that were read. A pull may wait long after that.
+/// Wraps `body`, so that dropping it shrinks the reservation `room` to the bytes that were read. This matters because a pull
+/// can wait for a long time after its body is read.
 fn measured(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
     let mut received = Received { room, bytes: 0 };
     Body::new(body.map_frame(move |frame| {
@@ -103,7 +104,7 @@ fn measured(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
     }))
 }
 
-/// The room of a body of unknown size, and how much of the body has arrived.
+/// The memory reservation for a body of unknown size, and how much of the body has arrived.
 struct Received {
     room: Arc<Mutex<OwnedSemaphorePermit>>,
     bytes: usize,

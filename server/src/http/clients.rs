@@ -26,7 +26,7 @@ use crate::{
 };
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer than a node waits for a reply.
+/// Timeout for a NATS request. It is longer than the node's own wait for a reply.
 const NATS_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(super) fn routes() -> Routes<GatewayState> {

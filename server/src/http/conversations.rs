@@ -1,6 +1,6 @@
 //! The routes of a messenger: a person's conversations, sending, paging back and read markers.
 //!
-//! Names are parameters and no parts of the path, because a name can be `..`.
+//! Names are passed as parameters rather than in the path, because a name can be `..`.
 
 use std::sync::Arc;
 
@@ -102,7 +102,7 @@ async fn send(
     }))
 }
 
-/// Returns the topic that a request names by itself, or by its two people.
+/// Returns the conversation's topic. A request names either the topic or the two people.
 fn named(topic: Option<String>, person: Option<&str>, with: Option<&str>) -> Result<String, ApiError> {
     match (topic, person, with) {
         (Some(topic), _, None) => Ok(topic),
@@ -150,7 +150,7 @@ async fn messages(
 
 #[derive(JsonSchema)]
 struct NewReadMarker {
-    /// Who has read.
+    /// The person who has read the messages.
     person: String,
     /// The other person.
     with: Option<String>,

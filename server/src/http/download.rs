@@ -22,7 +22,8 @@ pub(super) struct Download {
 }
 
 impl Download {
-    /// An error among the `parts` breaks the connection, so that nobody takes a part for the whole.
+    /// An error among the `parts` aborts the connection, so that the client cannot mistake a partial file for a complete
+    /// one.
     pub(super) fn new(
         connection: &Arc<Connection>,
         name: String,

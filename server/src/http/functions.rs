@@ -14,7 +14,7 @@ use crate::{
     request::{ApiError, Arguments, GatewayState, Params, TextRule},
 };
 
-/// What fits into a path. Each route checks its own, lower limit.
+/// The rule for a name that must fit into a path. Each route checks its own, lower limit.
 const NAME: TextRule = ("a name", |text| (1..=4_096).contains(&text.len()));
 
 pub(super) fn routes(functions: Vec<Function>, rest: &Router) -> Router<GatewayState> {

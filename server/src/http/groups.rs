@@ -66,7 +66,7 @@ pub(super) struct Changed {
     /// After a finish, the stored results in the order of the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) messages: Option<Vec<StoredResult>>,
-    /// After a seek in a queue, what no longer holds for the jobs that run again.
+    /// After a seek in a queue, a warning about the guarantees that no longer hold for the jobs that run again.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
 }
@@ -102,7 +102,7 @@ struct Settings {
     since: Option<i64>,
     #[schemars(flatten, schema_with = "changes_schema")]
     changes: GroupChanges,
-    /// The same with the defaults of a queue.
+    /// Like `changes`, but read with the defaults of a queue.
     #[schemars(skip)]
     of_queue: GroupChanges,
 }
@@ -129,7 +129,8 @@ impl FromParams for Settings {
     }
 }
 
-/// A mistyped name must not pause a new group while the meant one goes on.
+/// A request that only pauses or resumes needs an existing group. Otherwise a mistyped name would create and pause a new
+/// group, while the intended group keeps running.
 async fn patch(
     gateway: State<GatewayState>,
     PathOf((topic, group)): GroupPath,
@@ -169,7 +170,7 @@ async fn set(
     };
     let is_queue = group == QUEUE_GROUP && settings.changes != settings.of_queue && {
         let queue = gateway.messages.running_client()?.find_queue(&topic).await;
-        // A node that knows no queues has none.
+        // A node that is too old to support queues cannot have any.
         !matches!(queue, Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)))
             && queue?.is_some_and(|queue| queue.retention == Retention::Done)
     };
@@ -258,7 +259,8 @@ async fn seek(
 
 #[derive(JsonSchema)]
 struct DeadLetters {
-    /// 1 to 10,000 offsets of the dead-letter topic. For a NATS consumer without one, those of the messages that it gave up.
+    /// 1 to 10,000 offsets of the dead-letter topic. For a NATS consumer without a dead-letter topic, the offsets of the
+    /// messages that the consumer gave up on.
     offsets: Option<Vec<u64>>,
     /// Instead of `offsets`, all dead letters of the group that are neither redriven nor dropped.
     #[schemars(with = "Option<bool>")]

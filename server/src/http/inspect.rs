@@ -77,7 +77,7 @@ async fn invariants(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -
 
 #[derive(JsonSchema)]
 struct TrendQuery {
-    /// Returns this topic's messages a second instead of the cluster's.
+    /// Returns the messages per second of this topic instead of the whole cluster.
     topic: Option<String>,
     /// Returns the lag of this group of the topic.
     group: Option<String>,

@@ -1,7 +1,7 @@
 //! The route `/api/jobs`: one search in all queues.
 //!
-//! A node searches one queue at a time, in short steps. [`merge`] chooses the steps and orders their jobs. The positions in thousands
-//! of queues do not fit into an address, so [`cursors`] keeps them between requests.
+//! A node searches one queue at a time, in short steps. [`merge`] chooses the steps and sorts the jobs that they find. The
+//! positions in thousands of queues do not fit into a URL, so [`cursors`] keeps them between requests.
 
 mod cursors;
 mod merge;
@@ -45,7 +45,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct Finding {
-    /// Only the jobs whose id, name, key, data, result or error contains this text, in any case of ASCII letters.
+    /// Only the jobs whose id, name, key, data, result or error contains this text. The case of ASCII letters is ignored.
     find: Option<String>,
     /// Maximum number of jobs. The default is 50. An answer never has more than 200.
     #[schemars(with = "Option<u64>", range(min = 1))]

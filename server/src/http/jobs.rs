@@ -69,7 +69,8 @@ struct Pull {
     worker_version: Option<String>,
     /// With `worker`, the machine on which it runs.
     worker_host: Option<String>,
-    /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
+    /// With `worker`, says that the worker skips stored steps. Only such a worker may write steps and receive jobs that have
+    /// steps.
     #[schemars(with = "Option<bool>")]
     steps: bool,
 }
@@ -108,7 +109,7 @@ async fn pull(
     let place = (wait_ms > 0)
         .then(|| connection.wait_for(Waiting::Pull))
         .transpose();
-    // Without a place to wait, a worker still gets the records that are there.
+    // At the limit of waiting clients, a worker still gets the records that are available now.
     let wait = Duration::from_millis(if place.is_ok() { wait_ms } else { 0 });
     let pulled = group.pull(max, wait).await;
     // The worker has no records, so it does not matter whether a node has tried to deliver some.
@@ -258,7 +259,7 @@ struct Defer {
     /// The time until the next delivery.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: u64,
-    /// With `lane` or `group`, no other job of that starts during the delay. The default is `job`.
+    /// With `lane` or `group`, no other job of the same lane or group starts during the delay. The default is `job`.
     scope: Option<DeferScope>,
 }
 

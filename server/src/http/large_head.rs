@@ -22,7 +22,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct ExplainLargeHead<S> {
     stream: S,
-    /// The unsent part of the refusal, and the end of discarding.
+    /// The unsent part of the refusal, and the timer that ends the discarding of the request.
     refusal: Option<(Bytes, Pin<Box<Sleep>>)>,
 }
 
@@ -62,7 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ExplainLargeHead<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // No body ends with the header `date`, so a user's text cannot be taken for this head.
+        // Recognise hyper's 431 by its status line and its final `date` header. No response body ends like this, so a user's
+        // text cannot match.
         if let [head] = parts
             && head.starts_with(STATUS_LINE.as_bytes())
             && head.ends_with(b"GMT\r\n\r\n")

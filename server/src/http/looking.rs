@@ -39,7 +39,7 @@ pub(super) fn job(role: UserRole, job: JobRecord) -> JobRecord {
         (shown.queue, shown.serial, shown.position) = (parent.queue, parent.serial, parent.position);
         shown
     });
-    // The sentence has fixed words, except for the id of a child. An id has no spaces.
+    // The only user data in the sentence is the id of a child. An id has no spaces.
     shown.held_up = job
         .held_up
         .and_then(|text| match text.strip_prefix("the child ") {
@@ -73,7 +73,7 @@ pub(super) fn running_job(role: UserRole, job: RunningJob) -> RunningJob {
     shown
 }
 
-/// The errors of runs stay, because they are the cluster's own words for a refusal.
+/// The errors of runs are not hidden, because they only contain the cluster's own text for a refusal.
 pub(super) fn schedule(role: UserRole, of: ScheduleDetails) -> ScheduleDetails {
     if role > UserRole::Look {
         return of;

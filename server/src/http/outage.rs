@@ -1,5 +1,5 @@
-//! Ends a page's read early while the cluster is out. The client library would look for a majority for many seconds, and the
-//! page's polls would take all connections of the browser.
+//! Ends a page's read early during an outage of the cluster. Otherwise the client library would look for a majority for many
+//! seconds, and the page's polls would use up all connections of the browser.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use wiber_api::{attention::outage, node_state::ClusterSummary};
 
 use crate::request::{ApiError, GatewayState};
 
-/// A read ends when two checks in a row find the cluster out. That leaves time for an election.
+/// The interval between two checks for an outage. A read ends after two consecutive checks find an outage, which leaves time
+/// for an election.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn unless_out<T>(

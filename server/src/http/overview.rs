@@ -32,7 +32,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 /// An overview is reused for this time per topic, which is one second for 20,000 topics. So the share of a node's time
 /// that open pages take does not grow with the number of topics.
 const REUSE_US_PER_TOPIC: u64 = 50;
-/// An overview from listings is reused for this many times as long as it took.
+/// An overview that was built from listings is cached for its build time multiplied by this factor.
 const LISTED_REUSE_FACTOR: u32 = 20;
 /// An overview from listings ends after this many pages of 1,000 topics.
 const MAX_LISTED_PAGES: usize = 20;
@@ -49,7 +49,7 @@ struct Reports {
     scans: Arc<Semaphore>,
     /// Limits the tasks of `/api/attention`.
     attention_tasks: Arc<Semaphore>,
-    /// What it has last found out about the topics and groups, and when.
+    /// The last result of `/api/attention` for the topics and groups, and its time.
     last_attention: Arc<parking_lot::Mutex<Option<(wiber_api::attention::Attention, Instant)>>>,
     group_lists: Arc<Cache<wiber_protocol::group_report::GroupList>>,
     queue_lists: Arc<Cache<wiber_protocol::queue_list::QueueList>>,

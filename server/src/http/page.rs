@@ -27,7 +27,8 @@ use super::{
 };
 use crate::request::GatewayState;
 
-/// Returns the options of Leptos. If cargo-leptos runs the gateway, it passes those for live reload in the environment.
+/// Returns the options of Leptos. If cargo-leptos runs the gateway, it passes the options for live reload in the
+/// environment.
 pub(crate) fn options() -> LeptosOptions {
     if std::env::var_os("LEPTOS_OUTPUT_NAME").is_some()
         && let Ok(config) = leptos::config::get_config_from_env()

@@ -25,7 +25,7 @@ use crate::request::ApiError;
 const MAX_ROUNDS: usize = 3;
 /// How long a page waits for all its answers. The browser requests the missing ones itself.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
-/// A larger answer is left to the browser too.
+/// Maximum size of an answer that is embedded in the page. The browser requests a larger answer itself.
 const MAX_ANSWER_BYTES: usize = 2 << 20;
 
 pub(super) async fn complete(State(api): State<Router>, request: Request, next: Next) -> Response {

@@ -1,4 +1,5 @@
-//! The routes below `/api/queues/{queue}/jobs`, which name jobs by their ids, and those for steps. This file has those for one stored job.
+//! The routes below `/api/queues/{queue}/jobs`, which name jobs by their ids, and the routes for steps. This file has the
+//! routes for a single stored job.
 
 mod enqueue;
 mod filtered;
@@ -36,7 +37,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_operate("POST /api/queues/{queue}/jobs/{id}/cancel", cancel)
         .summary("cancel_job", "Cancel a job")
         .errors(&[409, 504]);
-    // The paths of the filtered requests would hide the jobs with these ids.
+    // The routes `jobs/retry` and `jobs/cancel` would shadow jobs with these two ids, so add explicit routes for such jobs.
     for id in ["retry", "cancel"] {
         let show_it = move |gateway, connection, PathOf(queue), query| {
             show(gateway, connection, PathOf((queue, id.to_owned())), query)
@@ -102,11 +103,11 @@ async fn show(
     }
     let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
     let found = match Box::pin(job.get()).await {
-        // The job has gone with its queue.
+        // The job was deleted together with its queue.
         Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
         found => found,
     };
-    // Without a place to wait, a client still gets a job that has ended.
+    // At the limit of waiting clients, a client still gets a job that has already ended.
     if !matches!(&found, Ok(Some(record)) if record.state.has_ended()) {
         place?;
     }

@@ -179,7 +179,7 @@ async fn pause(
 
 #[derive(JsonSchema)]
 struct Resume {
-    /// Also ends what workers have deferred, in the queue and its lanes, and runs all retrying jobs now.
+    /// Also ends the deferrals that workers have set for the queue and its lanes, and runs all retrying jobs now.
     #[schemars(with = "Option<bool>")]
     now: bool,
 }

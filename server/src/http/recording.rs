@@ -76,7 +76,8 @@ async fn save(
     Download::new(&connection, name, stream::iter(parts(saved.ok_or_else(missing)?)))
 }
 
-/// Returns the parts of a file. A slow client keeps no block of the ring alive: its download breaks instead.
+/// Returns the parts of a file. A slow client does not keep the ring's blocks in memory. If a block is dropped first, the
+/// download fails.
 fn parts(Saved { head, mut blocks }: Saved) -> impl Iterator<Item = anyhow::Result<Vec<u8>>> {
     // The newest block is not in the ring yet.
     let newest = blocks.pop().map(|block| Ok(block.to_vec()));

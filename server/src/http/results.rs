@@ -101,7 +101,7 @@ async fn publish(
 
 #[derive(JsonSchema)]
 struct WaitQuery {
-    /// The offset of the job. Only with it does the wait end early if the job is dead, cancelled or lost.
+    /// The offset of the job. If it is given, the wait ends early when the job is dead, cancelled or lost.
     offset: Option<u64>,
     /// The group that does the job. The default is `workers`, or else the topic's only group.
     group: Option<String>,

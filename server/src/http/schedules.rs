@@ -18,7 +18,7 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
-/// Every reader of JSON keeps the whole numbers up to this one apart.
+/// The largest integer up to which every JSON parser represents all integers exactly.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -170,7 +170,7 @@ async fn resume(
 
 #[derive(JsonSchema)]
 struct RunNow {
-    /// Makes it safe to repeat the request: those with the same number enqueue one job.
+    /// Makes it safe to repeat the request: requests with the same token enqueue only one job.
     token: Option<u64>,
 }
 

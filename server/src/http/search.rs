@@ -51,7 +51,7 @@ enum SearchOrder {
 
 #[derive(JsonSchema)]
 struct SearchQuery {
-    /// The text to find in bodies, keys and headers, in any case. Without it, every record matches.
+    /// The text to find in bodies, keys and headers, ignoring case. Without it, every record matches.
     q: Option<String>,
     /// Fields of JSON bodies to return, such as `order,customer.name`.
     fields: Option<String>,

@@ -55,7 +55,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many new connections can wait to be accepted. Thousands of clients reconnect together after a restart.
 const BACKLOG: i32 = 4_096;
 
-/// Opens a port. Also returns its address, which tells the number of a port 0.
+/// Opens a port. Also returns the bound address, which has the actual port number if port 0 was requested.
 pub(crate) async fn listen(wanted: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     let listener = TcpListener::bind(wanted).await?;
     socket2::SockRef::from(&listener).listen(BACKLOG)?;
@@ -72,7 +72,7 @@ pub(crate) async fn serve(
     router: Router,
     closing: CancellationToken,
 ) {
-    // The limit is not the acceptor's, because an idle connection gives way to a new one.
+    // The acceptor itself has no limit, because at the limit a new connection can still replace an idle one.
     let mut acceptor = Acceptor::new(listener, Semaphore::MAX_PERMITS, AtLimit::Close, closing.clone())
         .allowing_pauses(all.machines.clone());
     let limit = all.limits.connections();

@@ -40,10 +40,10 @@ struct JobsQuery {
     lane: Option<String>,
     /// Lists only the jobs whose id, key, error or body contains this text. A page may then be short although more follow.
     find: Option<String>,
-    /// Lists only the jobs with this kind of error, from `…/errors`. A page may be short, too.
+    /// Lists only the jobs with this kind of error, from `…/errors`. A page may then be short although more jobs follow.
     kind: Option<String>,
-    /// Instead of `after`, lists the dead jobs in the order of their dead letters, from behind this offset of the dead-letter
-    /// topic on. This also finds those from before log format 4.
+    /// Instead of `after`: lists the dead jobs in the order of their dead letters, starting after this offset of the
+    /// dead-letter topic. This also finds jobs that died before log format 4.
     after_letter: Option<u64>,
     /// Lists only the jobs with a higher offset.
     after: Option<u64>,
@@ -130,7 +130,7 @@ async fn run(
 struct Cancel {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all jobs of this key that have not ended, and the dead one that parks it.
+    /// Instead of `offsets`, all jobs of this key that have not ended, and the dead job that parks the key.
     key: Option<String>,
 }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const DEFAULT_EVENTS: u64 = 2_000;
-/// Maximum number of events in an answer. A higher `limit` counts as this one.
+/// Maximum number of events in an answer. A higher `limit` is lowered to this value.
 const MAX_EVENTS: u64 = 20_000;
 
 pub(super) fn routes() -> Routes<GatewayState> {

@@ -1,4 +1,5 @@
-//! Gives the messages of a request its HTTP headers `traceparent` and `tracestate`, so that a trace goes on in their handlers.
+//! Copies a request's HTTP headers `traceparent` and `tracestate` into its messages, so that the trace continues in the
+//! handlers of these messages.
 
 use std::convert::Infallible;
 

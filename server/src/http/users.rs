@@ -1,6 +1,6 @@
 //! The routes that remove a user of an application, and erase that user's conversations.
 //!
-//! The name is a parameter and no part of the path, because a name can be `..`.
+//! The name is passed as a parameter rather than in the path, because a name can be `..`.
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;

@@ -1,8 +1,9 @@
-//! Acknowledged means on a majority. A publisher gets its OK when its entry is committed, so each commit index that a
-//! leader reports claims that a majority has flushed the log up to there.
+//! Checks that every acknowledged entry is stored on a majority. A publisher gets its OK when its entry is committed. So
+//! each commit index that a leader reports is a *claim* that a majority has flushed the log up to that index.
 //!
-//! The claim passes when a majority of the voters report that themselves. A low flushed index alone refutes nothing,
-//! because the report may be older than the commit. It does if the same report already knows of the commit.
+//! The claim passes when a majority of the voters report the flush themselves. A low flushed index alone does not refute the
+//! claim, because the report may be older than the commit. It counts against the claim only if the same report already shows
+//! the commit.
 
 use std::collections::VecDeque;
 
@@ -92,7 +93,8 @@ impl CommitClaims {
 }
 
 impl CommitClaim {
-    /// Returns a claim if the node has committed an entry of its own term since `before`, with the voters that it lists.
+    /// Returns a claim if the node has committed an entry of its own term since `before`. The claim refers to the voters
+    /// that the node lists.
     fn of(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;
         let index = audit.commit_index;

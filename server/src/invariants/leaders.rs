@@ -1,4 +1,5 @@
-//! One leader a term. A frozen or cut leader may report its old term for any time; that contradicts nothing.
+//! Checks that each term has at most one leader. A frozen or cut-off leader may keep reporting its old term indefinitely,
+//! which is not a violation.
 
 use std::collections::BTreeMap;
 

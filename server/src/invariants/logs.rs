@@ -1,4 +1,5 @@
-//! Equal logs where they overlap. Only committed entries are compared, because a new leader may replace the others.
+//! Checks that the logs are equal where they overlap. Only committed entries are compared, because a new leader may replace
+//! the others.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Commit never back, and gapless offsets. `before` and `now` are consecutive reports of one process: a restarted node
-//! may know an older commit index, because it stores the index without a flush.
+//! Checks that the commit index never decreases, and that offsets have no gaps. `before` and `now` are consecutive reports
+//! of one process. Reports are not compared across a restart: the node stores its commit index without a flush, so it may
+//! restart with an older one.
 
 use wiber_api::{
     invariants::Violation,

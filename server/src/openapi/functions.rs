@@ -6,7 +6,7 @@ use schemars::SchemaGenerator;
 
 use super::{Operation, Route, Routes, Section, schemas};
 
-/// What it takes to serve a function.
+/// The information needed to serve a server function.
 pub(crate) struct Function {
     pub(crate) path: String,
     pub(crate) method: Method,

@@ -230,7 +230,7 @@ pub(crate) struct Route {
     pub(super) function: Option<String>,
     /// The name of the function in generated clients.
     pub(super) id: String,
-    /// The module of that function.
+    /// The module that contains the route's function in generated clients.
     pub(super) tag: &'static str,
     pub(super) section: Section,
     /// For a route under "Other ways", the request that most programs use instead.

@@ -116,7 +116,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// Names the error statuses of the handler itself. Those of extractors and middlewares are added automatically.
+    /// Names the error statuses of the handler itself. The statuses of extractors and middlewares are added automatically.
     pub(crate) fn errors(mut self, errors: &'static [u16]) -> Self {
         self.last().errors = errors;
         self

@@ -29,7 +29,7 @@ impl Security<'_> {
         })
     }
 
-    /// Returns the ways to be allowed to use `route`. An empty object stands for a request without a token.
+    /// Returns the alternative security requirements of `route`. An empty object stands for a request without a token.
     pub(super) fn requirements(&self, route: &Route) -> Vec<Value> {
         if route.section == Section::Login {
             return Vec::new();

@@ -1,8 +1,8 @@
-//! Who is in which channel, on all gateways. No I/O and no clock.
+//! Tracks who is in which channel, on all gateways. No I/O and no clock.
 //!
-//! Each gateway owns the seats of its sockets, and sends their changes in numbered frames. A frame arrives once through each node,
-//! and its number removes the copies. A gateway that misses a number asks the sender for a *listing* of all its seats. The seats of
-//! a silent gateway end by themselves.
+//! A *seat* is one socket in one channel. Each gateway owns the seats of its sockets, and sends their changes in numbered
+//! frames. A frame arrives once through each node, and the duplicates are recognised by its number. A gateway that misses a
+//! number asks the sender for a *listing* of all its seats. The seats of a silent gateway expire.
 
 #[cfg(test)]
 mod tests;
@@ -21,13 +21,14 @@ use wiber_protocol::people::MAX_RELAYED_BYTES;
 pub(super) const BEAT: Duration = Duration::from_secs(1);
 /// The seats of a gateway end when it has been silent for this long.
 const SILENCE: Duration = Duration::from_secs(8);
-/// A frame takes no further change at this size. The other half is room for its last change and its head.
+/// No further change is added to a frame of this size. The other half of `MAX_RELAYED_BYTES` leaves room for the frame's
+/// last change and its header.
 const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
 /// Maximum number of gateways that one frame asks for a listing. The others are asked later.
 const MAX_WANTED: usize = 64;
 /// Maximum size of the unsent changes. Beyond it they are dropped, and the other gateways ask for a listing.
 const MAX_UNSENT_BYTES: usize = 8 << 20;
-/// Typing is dropped while this many bytes of changes or notices wait, because it would arrive too late.
+/// Typing events are dropped while this many bytes of changes or notices wait, because they would arrive too late.
 const BUSY_BYTES: usize = 1 << 20;
 /// Maximum size of the waiting notices, and of the seats of one other gateway. Further ones are left out, with a warning.
 const MAX_KEPT_BYTES: usize = 128 << 20;
@@ -93,7 +94,7 @@ enum Change {
     Leave(u64),
     /// The channel, the socket and its data.
     Typing(String, Who, String),
-    /// Each seat of the sender has a `Join` between these two.
+    /// Begins a listing. A `Join` for each of the sender's seats follows before the listing ends.
     BeginListing,
     EndListing,
 }
@@ -125,7 +126,7 @@ struct Peer {
     bytes: usize,
 }
 
-/// The seats of all gateways, and what this gateway's sockets must learn of them.
+/// The seats of all gateways, and the pending notices about them for this gateway's sockets.
 #[derive(Default)]
 struct Channels {
     /// The key is the channel, the gateway and the number of the seat.
@@ -271,7 +272,8 @@ impl Presence {
         std::mem::take(&mut self.channels.notices)
     }
 
-    /// Queues a change. A gateway that is alone or overloaded skips a frame's number instead, so that listeners notice the loss.
+    /// Queues a change. If the gateway is alone or overloaded, drops the change and skips a frame number, so that other
+    /// gateways notice the loss.
     fn send(&mut self, change: impl FnOnce() -> Change) {
         if self.peers.is_empty() || self.unsent_bytes > MAX_UNSENT_BYTES {
             (self.unsent, self.unsent_bytes, self.listed) = (VecDeque::new(), 0, None);

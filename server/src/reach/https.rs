@@ -1,4 +1,4 @@
-//! The gateway's own certificate. It follows its files.
+//! The gateway's own certificate. It is reloaded when its files change.
 
 use std::{io, path::PathBuf, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! The tokens that a running gateway accepts. They follow the token files, so that replacing a token needs no restart,
-//! which would stop the nodes.
+//! The tokens that a running gateway accepts. They are reloaded when the token files change. So replacing a token needs no
+//! restart of the gateway, which would stop the nodes.
 
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
@@ -96,7 +96,8 @@ impl Keyring {
         })
     }
 
-    /// Ends the sessions with these cookies. Returns the cookie of a new one if `token` is valid. Blocks the thread.
+    /// Ends the sessions with these cookies. If `token` is valid, starts a new session and returns its cookie. Blocks the
+    /// thread.
     pub(crate) fn change_session(&self, cookies: &[String], token: &str) -> Option<String> {
         let names: Vec<_> = self
             .keys
@@ -126,7 +127,8 @@ impl Keyring {
         self.sessions.review();
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
-            // A file that the gateway may no longer read was probably replaced. Other errors may pass by themselves.
+            // If the gateway has lost the permission to read the file, the file was probably replaced. Other errors may be
+            // temporary.
             if let Err(TokenError::Io { source, .. }) = &read
                 && source.kind() != ErrorKind::PermissionDenied
             {

@@ -22,13 +22,13 @@ const MAX_SESSIONS: usize = 1_000;
 /// All methods but [`Self::find`] block the thread.
 pub(super) struct Sessions {
     folder: PathBuf,
-    /// By the name of the file.
+    /// The open sessions, by the names of their files.
     open: Mutex<BTreeMap<String, Session>>,
 }
 
 struct Session {
     is_saved: bool,
-    /// Made at the first use, and cancelled at the end.
+    /// Created when the session is first used, and cancelled when the session ends.
     ended: Option<CancellationToken>,
 }
 
@@ -112,7 +112,7 @@ impl Sessions {
         cookie
     }
 
-    /// Returns what is cancelled when the session ends, at the latest with `revoked`.
+    /// Returns a token that is cancelled when the session ends or `revoked` is cancelled.
     pub(super) fn find(&self, name: &str, revoked: &CancellationToken) -> Option<CancellationToken> {
         let ended = self
             .open

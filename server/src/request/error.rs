@@ -39,7 +39,7 @@ impl ApiError {
         }
     }
 
-    /// Sets a more specific `code` than that of the status. Only answers under `/api/` show it.
+    /// Sets a `code` that is more specific than the status's default code. Only answers under `/api/` show it.
     pub(crate) fn code(mut self, code: &'static str) -> Self {
         self.code = Some(ErrorCode(code));
         self
@@ -51,7 +51,7 @@ impl ApiError {
         self
     }
 
-    /// Returns the specific `code`, or else that of the status.
+    /// Returns the specific `code`, or else the status's default code.
     pub(crate) fn code_word(&self) -> &'static str {
         self.code
             .map_or(ErrorKind::of(self.status.as_u16()).code, |ErrorCode(code)| code)

@@ -13,7 +13,8 @@ use super::{
     params::{FromParams, Params},
 };
 
-/// The extension with the arguments of a server function, whose names are checked. They stand for the query and the body.
+/// A request extension with the arguments of a server function. Their names are already checked. The arguments replace both
+/// the query and the body.
 #[derive(Clone)]
 pub(crate) struct Arguments(pub(crate) Arc<Params>);
 
@@ -31,7 +32,8 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathOf<
     }
 }
 
-/// Refuses a query or a form with bytes that its parser would replace. Different ids or keys would become one.
+/// Refuses a query or a form that is not valid UTF-8. The parser would replace the invalid bytes, so different ids or keys
+/// could become equal.
 pub(crate) fn require_utf8(form: &[u8]) -> Result<(), ApiError> {
     let decoded = percent_encoding::percent_decode(form).decode_utf8();
     decoded

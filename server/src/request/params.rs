@@ -23,7 +23,7 @@ use super::error::{self, ApiError};
 /// Maximum length of an invalid value in an error message, in characters. The rest is cut off.
 const MAX_SHOWN_CHARS: usize = 60;
 
-/// The words for the accepted texts, and their test.
+/// A description of the accepted texts for error messages, and the function that checks a text.
 pub(crate) type TextRule = (&'static str, fn(&str) -> bool);
 
 /// A type that can be read from the named parameters of a request.
@@ -217,7 +217,7 @@ impl Params {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), ToOwned::to_owned);
-        // Otherwise a number in quotes would look right.
+        // Say in the error that the value is a string. Otherwise a number that was sent as a string would look valid.
         let is_quoted = self.noun == "key" && value.is_string() && text.parse::<Value>().is_ok();
         let (kind, text) = (if is_quoted { "the string " } else { "" }, shown(&text));
         Err(ApiError::invalid(format!(
@@ -334,7 +334,7 @@ impl Params {
         Ok(self.one_of(name, &levels)?.unwrap_or(Consistency::Strong))
     }
 
-    /// Returns what waits with a deferred job.
+    /// Returns the scope of a deferral: only the job, its lane, or its whole group.
     pub(crate) fn defer_scope(&self, name: &str) -> Result<Option<DeferScope>, ApiError> {
         self.one_of(name, &DeferScope::ALL)
     }

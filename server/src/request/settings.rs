@@ -9,7 +9,7 @@ use super::{ApiError, Params};
 const RATE: &str =
     r#"an object such as {"count":10,"per_ms":1000}, with 1 to 1000000000 jobs in 1 ms to 30 days"#;
 
-/// Returns the keys of a body: its `own`, and then those of the settings. `N` is their number.
+/// Returns the keys of a body: first `own`, and then the keys of the settings. `N` is the total number of keys.
 pub(crate) const fn names<const N: usize>(own: &[&'static str], fields: &[Field]) -> [&'static str; N] {
     let (mut names, mut at) = ([""; N], 0);
     while at < N {

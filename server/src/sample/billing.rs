@@ -1,5 +1,6 @@
-//! The queues of the sample traffic. An invoice has a step, sends its mails as children, and sleeps until it is paid. Nobody pays the
-//! first one. The mailer gets a slow version after a while, and the third run of its schedule dies.
+//! The queues of the sample traffic. An invoice job runs a step, sends its mails as child jobs, and sleeps until the invoice
+//! is paid. The first invoice is never paid. After a while, the mailer is replaced by a slow version. The third run of the
+//! mailer's schedule becomes a dead job.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

@@ -11,7 +11,8 @@ use super::{Supervisor, is_this_machine};
 /// How long the start waits for a leader, if all nodes are on this machine.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The pause between two checks of a node's host grows by a quarter, from the first to the last.
+/// The first and the longest pause between two checks of a node's host. Each pause is a quarter longer than the previous
+/// one.
 const HOST_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
 /// The running nodes of this machine, or the first failure if none of them started.

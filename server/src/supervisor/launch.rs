@@ -67,7 +67,8 @@ pub(crate) struct Launcher {
     /// Whether nodes are started with `--allow-faults`.
     pub(crate) allow_faults: Arc<AtomicBool>,
     pub(crate) restart_nodes: bool,
-    /// Whether the gateway starts the nodes of its data root by itself. It then ignores those of another gateway's.
+    /// Whether the gateway automatically starts the nodes of its data root. It then ignores nodes that use another gateway's
+    /// data root.
     pub(crate) starts_nodes: bool,
 }
 

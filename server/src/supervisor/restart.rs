@@ -1,4 +1,4 @@
-//! `--restart-nodes`: starts a node again that has failed by itself.
+//! `--restart-nodes`: restarts a node that has ended unexpectedly.
 
 use std::{fs, time::Duration};
 
@@ -7,7 +7,8 @@ use wiber_api::service::NodeAction;
 
 use super::{Supervisor, slot::Slot};
 
-/// The pause doubles from the first to the longest. A node that has run as long as the longest begins again with the first.
+/// The first and the longest pause before a restart. The pause doubles with each restart. It is reset once the node has run
+/// for as long as the longest pause.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
 
 impl Supervisor {
@@ -38,7 +39,7 @@ impl Supervisor {
             }
             if let Err(error) = supervisor.start_locked(index).await {
                 tracing::error!("{} did not start: {error}", slot.id);
-                // Without a process, no end of one plans the next attempt.
+                // No process was started, so no process exit will schedule the next attempt.
                 if *slot.restarts.lock() == planned {
                     supervisor.restart_later(index);
                 }

@@ -65,7 +65,7 @@ pub(super) struct CurrentProcess {
 /// The automatic starts of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Restarts {
-    /// The time of the last one, and the pause before it.
+    /// The time of the last automatic start, and the pause before it.
     pub(super) last: Option<(tokio::time::Instant, std::time::Duration)>,
     pub(super) is_planned: bool,
 }

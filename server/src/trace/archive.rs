@@ -1,8 +1,9 @@
 //! The trace events of the last ten minutes, in bounded memory. An event takes about 450 bytes.
 //!
-//! The newest events are all kept. Of older ones, the first events of every five seconds stay. So a quiet time stays
-//! whole, and a busy time keeps short stretches in which arrows and messages are complete. Elections and faults have
-//! their own queues. Age counts from an event's arrival, so that no node's clock can delete anything.
+//! The newest events are all kept. Older events are *thinned*: only the first events of each five-second window stay. So a
+//! quiet period stays complete, and a busy period keeps short runs in which arrows and messages are complete. Elections and
+//! faults have their own queues. An event's age counts from its arrival, so that a node's wrong clock cannot cause a
+//! deletion.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ const KEEP_US: i64 = 600_000_000;
 /// Maximum number of the newest events. Older ones are thinned.
 const RECENT_EVENTS: usize = 40_000;
 const WINDOW_US: i64 = 5_000_000;
-/// Maximum number of events of all nodes that thinning keeps of one window.
+/// Maximum number of events that thinning keeps per window, for all nodes together.
 const WINDOW_EVENTS: usize = 330;
 /// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
 const THINNED_EVENTS: usize = 40_000;
@@ -59,7 +60,7 @@ struct ArchivedEvent {
 struct Source {
     /// The epoch and the number of the newest event. After a reconnect, a node sends its old events again.
     newest: (i64, u64),
-    /// The cluster time of the newest event, less its time of arrival.
+    /// The cluster time of the newest event minus its time of arrival.
     ahead_us: i64,
     append_term: u64,
     commit_term: u64,
@@ -140,7 +141,8 @@ impl Archive {
         self.thinned.drain(..expired(&self.thinned));
     }
 
-    /// Learns members and leaders. Forgets a cluster that a new one has replaced, whose terms and indexes start again.
+    /// Records the members and the leader from a status. If a new cluster has replaced the old one, forgets the old cluster,
+    /// because terms and indexes start again.
     pub(crate) fn note_status(&mut self, status: &NodeStatus, now_us: i64) {
         if let Some(id) = status.cluster_id {
             let is_new = self.clusters.values().all(|known| *known != id);
@@ -237,7 +239,7 @@ impl Archive {
         })
     }
 
-    /// Returns the events that `choose` takes from those of `period`. It gets them oldest first.
+    /// Returns the events that `choose` selects. `choose` gets all events of `period`, oldest first.
     pub(crate) fn page_of<'a>(
         &'a self,
         period: &RangeInclusive<i64>,

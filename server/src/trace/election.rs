@@ -23,11 +23,13 @@ use super::Excerpt;
 
 /// Maximum number of elections in the list. Those closest to the shown one are listed.
 const MAX_LISTED: usize = 24;
-/// A period also gets the elections this soon after its end, because the gateway only estimates the cluster time.
+/// Elections up to this long after a period's end still count as part of the period, because the gateway only estimates the
+/// cluster time.
 const MARGIN_US: i64 = 5_000_000;
 
 impl Excerpt {
-    /// Returns the time of each term's election: first those with a vote, then also those with only failed pre-votes.
+    /// Returns two maps from a term to the time of its election. The first has the terms with a vote. The second also
+    /// includes the terms with only failed pre-votes.
     fn election_times(&self) -> [BTreeMap<u64, i64>; 2] {
         let (mut voted, mut known) = (BTreeMap::new(), BTreeMap::new());
         for event in self.events.iter().filter(|event| event.term > 0) {
@@ -43,7 +45,8 @@ impl Excerpt {
         [voted, known]
     }
 
-    /// Returns the elections of a period in cluster time and the last one before it, oldest first.
+    /// Returns the elections within `period_us` and the last election before it, oldest first. The period is in cluster
+    /// time.
     pub(crate) fn stories(&self, period_us: &RangeInclusive<i64>) -> Vec<ElectionStory> {
         let [_, mut known] = self.election_times();
         known.retain(|_, at_us| *at_us <= period_us.end().saturating_add(MARGIN_US));
@@ -115,7 +118,7 @@ fn story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionSt
     })
 }
 
-/// Returns a voter before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
+/// Returns a voter's state before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
 fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
     let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
     let rpcs = || {

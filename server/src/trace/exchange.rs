@@ -20,7 +20,8 @@ pub(super) struct Exchange<'a> {
 }
 
 impl<'a> Exchange<'a> {
-    /// Returns the RPCs of which `is_wanted` accepts any event. Those of one process are in the order of sending.
+    /// Returns each RPC that has an event which `is_wanted` accepts. The RPCs of one process are in the order in which they
+    /// were sent.
     pub(super) fn find(
         events: &[&'a TraceEvent],
         is_wanted: impl Fn(RpcKind, &TraceEvent) -> bool,

@@ -17,9 +17,9 @@ use super::{Excerpt, exchange::TimeCorrections, roster::Roster};
 
 /// Maximum number of acknowledged messages that one search examines.
 const MAX_CANDIDATES: usize = 300;
-/// A search looks for the events of a candidate among so many events before and after its acknowledgement.
+/// A search looks for a candidate's events within this many events before and after its acknowledgement.
 const NEIGHBOURHOOD_EVENTS: usize = 1_500;
-/// The usual time of a step is the median of at most so many messages, and of at least [`MIN_SAMPLES`].
+/// A step's usual duration is the median over at most this many messages, and at least [`MIN_SAMPLES`].
 const MAX_SAMPLES: usize = 20;
 const MIN_SAMPLES: usize = 3;
 
@@ -41,7 +41,7 @@ impl Excerpt {
         let others: Vec<_> = complete(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
-        // The step after the first one starts at a time that only the record has.
+        // Skip the second step too, because its start time is stored only in the record.
         for span in way.spans.iter_mut().skip(2) {
             let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
             let alike = alike.filter(|other| other.step == span.step && other.node == span.node);
@@ -65,7 +65,7 @@ impl Excerpt {
     }
 }
 
-/// Returns the messages that are traced in every step, by their distance from the Lamport time `near`.
+/// Returns the messages that are traced in every step, sorted by their distance from the Lamport time `near`.
 fn complete(
     events: &[&TraceEvent],
     roster: &Roster,
@@ -141,7 +141,8 @@ fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay
     way
 }
 
-/// Returns the steps that must have happened, and were not recorded. A message needs no reader, and only a majority.
+/// Returns the steps that must have happened but were not recorded. A message need not have been delivered, and only a
+/// majority must have stored it.
 fn missing(facts: &MessageFacts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
     let lacks_answers =
         facts.commit.is_some() && facts.inherited_commit().is_none() && facts.decisive().is_none();

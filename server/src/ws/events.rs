@@ -1,7 +1,7 @@
 //! `/api/events/{pattern}`: the records of a topic or a pattern as server-sent events.
 //!
-//! The id of an event is `<cluster>:from:<offset>:<log index>` for a topic, and `<cluster>:after:<Lamport time>` for a pattern. The event
-//! `connected` has one, too, so a client that has got no record yet misses none.
+//! The id of an event is `<cluster>:from:<offset>:<log index>` for a topic, and `<cluster>:after:<Lamport time>` for a
+//! pattern. The event `connected` also has an id. So a client that reconnects before its first record misses nothing.
 
 use std::{convert::Infallible, pin::pin, sync::Arc};
 
@@ -48,15 +48,16 @@ pub(super) struct EventsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. Another cluster sends `ended` and no record.
+    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
     cluster: Option<String>,
-    /// To resume one topic: the last `log_index` that you got. If the topic has begun again since, you are told, and get it from offset 1.
+    /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
+    /// notice, and delivery starts at offset 1.
     log_index: Option<u64>,
     /// Only the records with this key. Needs a single topic.
     key: Option<String>,
     /// Only the records whose keys match this pattern, such as `acme.>`. Needs a single topic.
     keys: Option<String>,
-    /// Stands for the token, see `POST /api/events/{pattern}/ticket`.
+    /// A ticket to use instead of a token, see `POST /api/events/{pattern}/ticket`.
     #[expect(dead_code, reason = "the access control reads it")]
     ticket: Option<String>,
 }
@@ -159,7 +160,7 @@ fn parse_id(id: &str) -> Option<(SubscribeStart, Origin)> {
     Some((start, Origin { cluster, log_index }))
 }
 
-/// Returns a frame as an event of its name, with the further lines `fields`.
+/// Encodes a frame as a server-sent event that is named after the frame. `fields` contains additional lines for the event.
 fn named(frame: &Frame, fields: &str) -> Bytes {
     let data = serde_json::json!(frame);
     let name = data["event"].as_str().unwrap_or_default();

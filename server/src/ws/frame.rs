@@ -24,7 +24,7 @@ pub(super) enum Frame {
         /// The id of the cluster, for resuming.
         #[serde(skip_serializing_if = "Option::is_none")]
         cluster: Option<String>,
-        /// For resuming a single topic, until a record brings its own.
+        /// The log index for resuming a single topic. Once a record has arrived, use the record's `log_index` instead.
         #[serde(skip_serializing_if = "Option::is_none")]
         log_index: Option<u64>,
     },
@@ -37,8 +37,9 @@ pub(super) enum Frame {
     Lagging {
         records: u64,
     },
-    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a
-    /// pattern, both are Lamport times. If they are equal, some later records were deleted, and the others follow.
+    /// The records from `from` to just before `to` were deleted. For a single topic, both are offsets. For a pattern, both
+    /// are Lamport times. If `from` equals `to`, some later records were deleted, and the remaining records are still
+    /// delivered.
     Skipped(Gap),
     /// With `heartbeat`: the link to the gateway works.
     Heartbeat,

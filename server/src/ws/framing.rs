@@ -29,7 +29,7 @@ pub(crate) enum Received {
     Text(String),
     Binary(Vec<u8>),
     Ping(Vec<u8>),
-    /// Has the code for the answer.
+    /// A close frame. Contains the code with which to answer it.
     Close(CloseCode),
     /// A pong, or a part of a message.
     Other,

@@ -46,8 +46,9 @@ use crate::{
 /// Maximum number of messages from the client that wait in the queue.
 const MAX_QUEUED_MESSAGES: usize = 16;
 
-/// Joins a consumer group. Returns the input for the client's commands, and the frames to send to it. The frames end when
-/// the group is deleted or cannot be joined, when the cluster is recreated, or after the last command of a dropped input.
+/// Joins a consumer group. Returns the input for the client's commands, and the frames to send to the client. The frames end
+/// when the group is deleted or cannot be joined, or when the cluster is recreated. If the input is dropped, they end after
+/// its last command.
 pub(super) fn frames(
     messages: &Messages,
     (topic, group): (&str, &str),
@@ -88,7 +89,8 @@ pub(super) fn frames(
                 () = &mut recreated => break,
                 event = socket.seat.member().next_detailed() => match event {
                     Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
-                    // The node takes back what the worker has not taken. Records of older log formats cannot be given back.
+                    // The node takes back the records that never reached the worker. Records of older log formats cannot be
+                    // given back.
                     Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
@@ -102,7 +104,8 @@ pub(super) fn frames(
                     match text.as_deref().map(MemberCommand::parse).transpose() {
                         Ok(command) => {
                             if command.is_none() {
-                                // The last answers make room for jobs that nobody would see.
+                                // Stop new deliveries. Otherwise the last answers would free capacity for jobs that no
+                                // worker would receive.
                                 socket.handle.drain();
                             }
                             (has_input, socket.next) = (command.is_some(), command);
@@ -136,8 +139,8 @@ impl Shared {
         self.messages.group(&self.topic, &self.group)
     }
 
-    /// Returns whether a record that the socket delivered up to the time `until` may still be pending. The cluster must
-    /// say that, because the worker can also answer and extend on other connections.
+    /// Returns whether a record that the socket delivered up to the time `until` may still be pending. Asks the cluster,
+    /// because the worker can also answer and extend records on other connections.
     async fn is_busy(self: Arc<Self>, until: Instant) -> bool {
         let Some(offset) = self.in_flight.lock().highest_open(until) else {
             return false;
@@ -231,7 +234,8 @@ impl Socket {
         }
     }
 
-    /// Starts a command. Returns its confirmation if that is due at once, or the frame that refuses it.
+    /// Starts a command. Returns its confirmation if the command is confirmed immediately. The error is the frame that
+    /// refuses the command.
     fn execute(&mut self, command: MemberCommand) -> Result<Option<Frame>, Frame> {
         let (handle, about) = (self.handle.clone(), command.about());
         match command {
@@ -282,7 +286,8 @@ impl Socket {
         Ok(None)
     }
 
-    /// Runs a command `about` some records. If it `is_answer` and succeeds, they have their answer. An error names `offset`.
+    /// Runs a command that concerns the records in `about`. If `is_answer` is true and the command succeeds, these records
+    /// count as answered. An error frame contains `offset`.
     fn start(
         &mut self,
         about: About,
@@ -307,8 +312,8 @@ impl Socket {
     }
 }
 
-/// Gives back the record at `offset`. With a receipt, the nack shares a connection with the other commands, and so keeps its
-/// place among them. Records of older log formats have none.
+/// Gives back the record at `offset`. With a receipt, the nack uses the same connection as the other commands, so their
+/// order is kept. Records of older log formats have no receipt.
 async fn nack(handle: MemberHandle, by_receipt: Option<(Group, String)>, offset: u64) {
     let Some((group, receipt)) = by_receipt else {
         return handle.nack_offset_and_wait(offset).await;

@@ -34,7 +34,7 @@ use crate::messages::CHANGE_TIMEOUT;
 /// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
 const IDLE_PINGS: u32 = 3;
 const GRID_MS: u64 = 250;
-/// At a shutdown, the commands that a worker has sent get this long.
+/// At a shutdown, the commands that a worker has already sent get this long to finish.
 const LAST_COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Frames that are ready are written to the socket together, up to this size.
 const BATCH_BYTES: usize = 32 << 10;
@@ -158,7 +158,8 @@ impl Pump {
         self.last_received.max(resumed_at) + self.ping_interval * IDLE_PINGS
     }
 
-    /// Sends the frames that the socket did not take at once. The connection's timeout ends a wait for the browser, unless a worker is busy.
+    /// Sends the frames that the socket did not accept at once. If the browser does not read, the connection's timeout ends
+    /// the wait. The timeout does not apply to a busy worker.
     async fn await_reader(&mut self) -> Option<()> {
         let (connection, idle_at) = (self.socket.connection.clone(), self.idle_at());
         // A worker counts as busy until the cluster has said otherwise.
@@ -179,7 +180,8 @@ impl Pump {
     }
 }
 
-/// Moves a deadline to the last quarter of a second before it. Idle sockets then share their wake-ups, which cost more than their pings.
+/// Rounds a deadline down to a multiple of 250 ms. Idle sockets then wake up together, which matters because a wake-up costs
+/// more than a ping.
 pub(crate) fn on_grid(due: Instant) -> Instant {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let ms = u64::try_from((due - *START).as_millis()).unwrap_or_default();
@@ -189,8 +191,9 @@ pub(crate) fn on_grid(due: Instant) -> Instant {
 /// What [`Socket::receive`] returns.
 type Incoming = Option<Result<Received, Violation>>;
 
-/// Sends the frames that are ready, and receives one if the pump `listens`. Is also ready if frames are left or have ended.
-/// It stays pending after a usual delivery, so that the pump does not poll all its futures a second time.
+/// Sends the frames that are ready, and receives a frame if `listens` is true. Also returns `Ready` if frames remain unsent
+/// or the stream of frames has ended. Returns `Pending` after an ordinary delivery, so that the pump does not poll all its
+/// futures a second time.
 fn poll_traffic(
     socket: &mut Socket,
     frames: &mut Fuse<BoxStream<'static, Message>>,

@@ -30,7 +30,7 @@ use crate::{
     worker,
 };
 
-/// A socket must open also while the nodes do not answer.
+/// Timeout for the listing. It is short, because a socket must open even while the nodes do not answer.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(JsonSchema)]
@@ -48,15 +48,17 @@ pub(super) struct RecordsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. Another cluster sends `ended` and no record.
+    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
     cluster: Option<String>,
-    /// To resume one topic: the last `log_index` that you got. If the topic has begun again since, you are told, and get it from offset 1.
+    /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
+    /// notice, and delivery starts at offset 1.
     log_index: Option<u64>,
     /// Sorts the records by publish time. The node holds each record back for up to this many milliseconds, so that
     /// earlier ones can still arrive.
     #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
     order: Option<u64>,
-    /// Begins with the current value of each key of one topic. Its only start is `from`, which resumes.
+    /// Begins with the current value of each key of one topic. The only allowed start parameter is `from`, which resumes an
+    /// earlier subscription.
     table: bool,
     /// Only the records with this key. Needs a single topic.
     key: Option<String>,
@@ -79,10 +81,11 @@ pub(super) struct RecordsQuery {
     worker_version: Option<String>,
     /// With `worker`, the machine on which it runs.
     worker_host: Option<String>,
-    /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
+    /// With `worker`, says that the worker skips stored steps. Only such a worker may write steps and receive jobs that have
+    /// steps.
     #[schemars(with = "Option<bool>")]
     steps: bool,
-    /// Stands for the token, see `POST /api/events/{pattern}/ticket`. Excludes `group`.
+    /// A ticket to use instead of a token, see `POST /api/events/{pattern}/ticket`. Excludes `group`.
     #[expect(dead_code, reason = "the access control reads it")]
     ticket: Option<String>,
 }
@@ -263,7 +266,7 @@ pub(super) async fn open(
         query.keep_group_settings(&messages, &pattern).await?;
     }
     if let Some((group, options)) = query.membership()? {
-        // Joining would create the group, so the cluster must be known before.
+        // Check the cluster's id first, because joining would create the group.
         if let Some(id) = &origin.cluster {
             let unknown = || ServiceError::Unavailable("No node has named its cluster yet.".to_owned());
             if !messages.is_of_cluster(id).ok_or_else(unknown)? {

@@ -1,7 +1,8 @@
 //! Checks that the position of a returning client still names the same records.
 //!
-//! Offsets begin at 1 again in a new cluster, and can do so in a deleted topic. So a client brings the id of its cluster, and the
-//! index of a log entry at which its topic had those offsets. The topic has begun again if it was created after that entry.
+//! Offsets restart at 1 in a new cluster, and may restart when a topic is deleted and created again. So a client sends the
+//! id of its cluster, and the index of a log entry at which its offsets were valid. If the topic was created after that
+//! entry, its offsets have restarted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -58,7 +59,7 @@ impl Origin {
     }
 
     fn has_restarted(&self, now: OriginLine) -> bool {
-        // A node that is behind may only lack the topic so far.
+        // A lagging node may simply not have applied the topic's creation yet.
         let is_forgotten = now.applied_index >= self.log_index;
         self.log_index > 0
             && now
@@ -69,7 +70,7 @@ impl Origin {
 
 pub(super) enum Item {
     Record(Arc<Record>),
-    /// Never a record.
+    /// Any frame other than a record.
     Other(Box<Frame>),
 }
 
@@ -94,7 +95,7 @@ impl Resumption {
         }
     }
 
-    /// Returns the records and notices. They end only in another cluster than the client's.
+    /// Returns the stream of records and notices. The stream ends only if the cluster differs from the client's cluster.
     pub(super) fn follow(mut self) -> Result<impl Stream<Item = Item> + Send, LineError> {
         let mut reader = self.reader()?;
         Ok(stream! {
@@ -109,7 +110,7 @@ impl Resumption {
                     Event::Live => Box::new(Frame::Live),
                     Event::Notice(notice) => Box::new(Frame::from(*notice)),
                 };
-                // Notices are rare, so their future takes no room in an idle socket.
+                // Notices are rare, so their future is boxed to save memory in idle sockets.
                 let Some(frames) = Box::pin(self.review(frame, &mut reader, &mut is_checked)).await else { return };
                 for frame in frames.into_iter().map(Box::new) {
                     yield Item::Other(frame);
@@ -122,7 +123,8 @@ impl Resumption {
         self.messages.reader(&self.subscribe.clone().start(self.start))
     }
 
-    /// Returns the frames to send for `frame`, or `None` in another cluster. Once `is_checked`, the reader notices restarts itself.
+    /// Returns the frames to send for `frame`, or `None` if the cluster was replaced. Once `is_checked` is true, the reader
+    /// itself detects when the topic's offsets restart.
     async fn review(
         &mut self,
         mut frame: Box<Frame>,
@@ -177,8 +179,9 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Notes that the position refers to the topic of `end`. Returns the records that a client may have missed if it has resumed by
-    /// Lamport time: the nodes do not keep the times of deleted records.
+    /// Notes that the position refers to the topic that `end` describes. If the client resumed by Lamport time, returns the
+    /// range of deleted records that it may have missed. The loss is uncertain, because nodes do not keep the times of
+    /// deleted records.
     fn accept(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);
@@ -191,7 +194,8 @@ impl Resumption {
         })
     }
 
-    /// Returns `None` if the nodes cannot tell, as those of the first release, whose topics never begin again.
+    /// Returns the topic's end, or `None` if the nodes cannot report it. Nodes of the first release cannot, but their topics
+    /// never restart their offsets.
     async fn topic_end(&self, known: Option<TopicEnd>) -> Option<TopicEnd> {
         if known.is_some() {
             return known;

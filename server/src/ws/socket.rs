@@ -110,7 +110,7 @@ impl Socket {
         .await
     }
 
-    /// Sends what the connection takes now. If that is not all, the caller must go on with [`Self::flush`].
+    /// Sends as much as the connection accepts now. If data remains, the caller must continue with [`Self::flush`].
     pub(super) fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
         while self.written_bytes < self.out.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.out[self.written_bytes..])) {
@@ -130,7 +130,8 @@ impl Socket {
         // An error is ignored, because the connection is closed next.
         let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
         if CloseCode::from(code) == CloseCode::Size {
-            // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
+            // The rest of the message is unread, so closing resets the connection. Give the client a moment to read the
+            // close frame first.
             sleep(CLOSE_TIMEOUT).await;
         }
     }

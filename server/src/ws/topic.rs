@@ -34,9 +34,10 @@ pub(super) struct TopicQuery {
     /// The offset of the first message to send. If it is missing, the socket sends the last fifty existing messages and
     /// then the new ones.
     from: Option<u64>,
-    /// To resume: the `cluster` of the event `connected`. Another cluster sends `ended` and no record.
+    /// To resume: the `cluster` of the event `connected`. If the cluster has been replaced, you get `ended` and no record.
     cluster: Option<String>,
-    /// To resume one topic: the last `log_index` that you got. If the topic has begun again since, you are told, and get it from offset 1.
+    /// To resume one topic: the last `log_index` that you got. If the topic's offsets have restarted since then, you get a
+    /// notice, and delivery starts at offset 1.
     log_index: Option<u64>,
 }
 
@@ -94,7 +95,7 @@ pub(super) async fn open(
             sleep(RETRY_INTERVAL).await;
         };
         let resumption = Resumption::of_all(messages, convo, SubscribeStart::From(first), origin);
-        // An offset is no start for a name that is a pattern.
+        // This fails if the name is a pattern, because a pattern cannot start at an offset.
         let Ok(items) = resumption.follow().map(futures_util::StreamExt::boxed) else { return };
         for await frame in frames_of(items) {
             yield frame;
@@ -111,7 +112,8 @@ fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = 
             let text = match item {
                 Item::Record(record) => {
                     let (next_offset, log_index) = (record.offset, record.log_index);
-                    // Replaced and expired records leave gaps. The page takes an unannounced gap for a loss.
+                    // Replaced and expired records leave gaps. Announce each gap, or the page would treat it as lost
+                    // messages.
                     if next_offset > expected {
                         yield json(&Frame::Connected { next_offset, cluster: own_cluster.clone(), log_index, skipped: None });
                     }

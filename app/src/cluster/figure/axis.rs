@@ -15,7 +15,8 @@ pub const WINDOW: i64 = 60;
 const ZOOMED_WINDOW: i64 = 12;
 /// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
 pub const STEP: i64 = 10;
-/// The scale ignores a log that ends more than this many entries after the leader's, or else after all live logs.
+/// The scale ignores a log that ends more than this many entries after the leader's log. Without a leader, the longest log
+/// of a live node is the reference.
 const MAX_DEAD_LEAD: u64 = 20;
 
 /// A bar of full height stands for at least this many records, so that a single record looks small.

@@ -83,7 +83,8 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
-/// Returns the marks above the bars: the doomed entries, or else a leader's matches, or else the `replaced` entries.
+/// Returns the marks above the bars. They show the first of these that exists: the doomed entries, the match indexes of a
+/// leader's followers, or the `replaced` entries.
 pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
         status.role != Role::Leader && axis.x(entries.first_index + entries.count - 1).is_some()

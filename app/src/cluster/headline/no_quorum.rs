@@ -45,7 +45,7 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
     )
 }
 
-/// Returns how to regain a majority. Why a running node does not count is told below the log.
+/// Returns advice on how to regain a majority. The warnings below the log figure explain why a running node does not count.
 fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     let needed = summary.majority().saturating_sub(summary.alive.len());
     if needed == 0 {

@@ -5,7 +5,7 @@ use wiber_protocol::job::JobStatus;
 
 use crate::ui::parts::{parameter, text_if};
 
-/// An empty text selects all jobs.
+/// The filter and the position of the job list. An empty field matches all jobs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Address {
     /// `None` stands for all states.
@@ -44,12 +44,12 @@ impl Address {
         self.state.map_or("all", JobStatus::word)
     }
 
-    /// Returns the query of the page.
+    /// Returns the query string for the page's URL.
     pub(super) fn query(&self) -> String {
         self.with_state(self.word())
     }
 
-    /// Returns the query of a request.
+    /// Returns the query string for a request to the gateway.
     pub(super) fn filter(&self) -> String {
         self.with_state(self.state.map_or("", JobStatus::word))
     }

@@ -27,9 +27,9 @@ fn name_of(job: &JobRecord) -> String {
     format!("job {}", isolated(&job.id))
 }
 
-/// Loads a page. While a long search has found nothing, it goes on by itself.
+/// Loads one page of jobs. A long search continues automatically while it has found nothing.
 fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
-    // The address that is searched, and how far it has had no match.
+    // The current search, and the position up to which it has found no match.
     let passed = RwSignal::new(None::<(super::Address, String)>);
     let is_costly = memo(move || board.is_costly());
     let [repeated, once] =
@@ -50,7 +50,7 @@ fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
             passed.set(Some((board.address.get_untracked(), next)));
         }
     });
-    // A new job may be among those that the search has passed.
+    // A new job may appear in the range that the search has already scanned.
     let count = memo(move || (!is_costly.get()).then(|| board.count()));
     Effect::watch(
         move || (count.track(), board.address.track()),

@@ -36,7 +36,7 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         let count = board.counts.read().of(state);
         (count > 0).then(|| actions::all_of(count, state.word()))?
     };
-    // The group also knows the dead jobs whose records have gone.
+    // Select through the group, because the group also knows the dead jobs whose job records were deleted.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
         Chosen::Matching(Filter {
             state: JobState::Dead,
@@ -63,7 +63,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         typed.set(address.get().find);
         actions.withdraw();
     });
-    // The buttons must not seem to mean a text that is only typed.
+    // The buttons must not appear to act on a filter that is typed but not applied yet.
     let is_applied = move || typed.read().trim() == address.read().find.trim();
     let remark = memo(move || {
         // The field shows the search text.

@@ -167,7 +167,7 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     if let Some(row) = rows.get(skipped.clone()).and_then(skipped_row) {
         rows.splice(skipped, [row]);
     }
-    // A step's start is worked out from its end, and can fall a moment before that of its attempt or of the previous step.
+    // A step's start is computed from its end, so the step can appear to start just before its attempt or the previous step.
     rows.sort_by_key(|row| {
         if row.kind == Kind::Step {
             row.times.end

@@ -12,7 +12,7 @@ const SHORT_PAUSE_MS: i64 = 200;
 pub(in crate::job) struct Scale {
     pub whole: Range<i64>,
     pub folds: Vec<Range<i64>>,
-    /// A fold is as wide as this much work.
+    /// The width of a folded pause, expressed in milliseconds of work.
     fold_ms: f64,
 }
 

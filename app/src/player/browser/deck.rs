@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// A button with an icon. It keeps the focus while it `is_off`.
+/// A button with an icon. It keeps the focus even while `is_off` disables it.
 pub(super) fn move_button(
     name: &'static str,
     wanted: Move,
@@ -148,7 +148,8 @@ fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
     stretches.chain(events).collect()
 }
 
-/// Says what the recording lacks. A recording with marks always has a sentence, so that the deck keeps its height.
+/// Describes the gaps in the recording. A recording with marks always gets a sentence, so that the height of the controls
+/// does not change.
 fn lacks(playback: Playback) -> Markup {
     let (recording, at_ms) = (playback.tape.recording(), playback.at_ms.get());
     let (shortened, within): (Vec<_>, Vec<_>) = recording

@@ -17,7 +17,7 @@ pub(super) const SLOWDOWNS: [u32; 4] = [1, 4, 20, 100];
 /// A link to an event opens a frame this much later, because the nodes send their trace in batches.
 const LATE_MS: i64 = 600;
 const TICK_MS: u32 = 40;
-/// The URL follows after the position has rested this long. Browsers limit how often a page may change its URL.
+/// The URL is updated once the position has not changed for this long. Browsers limit how often a page may change its URL.
 const SETTLE: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy)]
@@ -113,7 +113,7 @@ impl Playback {
         self.is_playing.set(wanted == Move::PlayOrPause && !was_playing);
     }
 
-    /// Plays until the last frame. Only real time skips frames to keep its pace.
+    /// Plays until the last frame. Skips frames to keep up only when playing at real-time speed.
     async fn play(self) {
         let (tape, recording) = (self.tape, self.tape.recording());
         let (mut before_ms, mut owed_ms) = (browser_ms(), 0);

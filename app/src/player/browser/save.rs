@@ -1,4 +1,4 @@
-//! Saves a stretch of the open recording. The gateway may have dropped that stretch by now, so it is not asked.
+//! Saves a section of the open recording. Uses the browser's copy, because the gateway may have dropped that section by now.
 
 use leptos::prelude::*;
 use wiber_api::{recording::EXTENSION, words::age};

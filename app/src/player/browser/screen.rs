@@ -147,7 +147,7 @@ fn actions(
     is_saving: RwSignal<bool>,
 ) -> AnyView {
     let is_rewind = use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind");
-    // A stretch of a lesson would lose its narration, and pass for a real cluster.
+    // A saved section of a lesson would lose its narration, and could be mistaken for a recording of a real cluster.
     let is_lesson = tape.recording().about().lesson.is_some();
     let (way_out, href): (_, Signal<String>) = if is_lesson {
         ("Back to the lesson", derived(move || step_link(tape)))

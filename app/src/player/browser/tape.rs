@@ -22,7 +22,7 @@ pub(super) struct Tape {
     /// The number of the frame that `live` shows.
     pub frame: RwSignal<usize>,
     pub checks: RwSignal<Option<InvariantsReport>>,
-    /// False once the URL names another recording. This one stays on the page until that one has arrived.
+    /// False once the URL names another recording. The old recording stays on the page until the new one has loaded.
     pub is_wanted: Memo<bool>,
     recording: StoredValue<Arc<Recording>>,
     cursor: StoredValue<Cursor>,
@@ -95,12 +95,12 @@ impl Tape {
                 self.checks.set(found.checks);
                 self.frame.set(frame.min(recording.last_frame()));
             }
-            // The caller may be building the very view that the refusal removes.
+            // Defer the call, because `refuse` removes the view that the caller may still be building.
             Err(refusal) => spawn_local(async move { _ = self.refuse.try_run(refusal.to_string()) }),
         }
     }
 
-    /// Returns a link to the `position` in this recording, which is the end of a query.
+    /// Returns a link to a position in this recording. `position` is the last part of the query string.
     pub(super) fn href(self, position: &str) -> String {
         format!("?{}{position}", self.source.query())
     }

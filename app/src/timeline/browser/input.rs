@@ -80,7 +80,7 @@ pub(super) fn listen(state: State, frame: &Element) {
     });
 }
 
-/// Moves the diagram by the whole events in `px` pixels, and returns the remaining pixels.
+/// Pans the diagram by as many whole events as fit into `px` pixels, and returns the remaining pixels.
 fn pan_by(state: State, px: i64) -> i64 {
     let drawn = i64::try_from(state.figure.read_untracked().spots.len()).unwrap_or(1);
     let event_px = (state.width.get_untracked() / drawn.max(1)).max(1);

@@ -30,7 +30,7 @@ fn computed(class: &str) -> Result<[String; 12], JsValue> {
     Ok(PROPERTIES.map(|name| style.get_property_value(name).unwrap_or_default()))
 }
 
-/// Returns the content of a `style` attribute that looks like `class`.
+/// Returns inline CSS declarations that have the same effect as `class`.
 pub(super) fn declarations(class: &str) -> String {
     let values = PROPERTIES.iter().zip(computed(class).unwrap_or_default());
     values

@@ -54,7 +54,8 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // An event without a time pauses the timeline. Going back to that URL would lead here again.
+            // A URL with an event but no time pauses the timeline, which changes the URL. Going back to the first URL would
+            // only trigger the same change again.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

@@ -14,7 +14,8 @@ use super::{
     Drawing,
 };
 
-/// Returns the relation of each drawn event to the event `selected`. Hidden events, such as heartbeats, carry causes too.
+/// Returns the causal relation of each drawn event to the event `selected`. Causal paths also run through hidden events,
+/// such as heartbeats.
 pub(super) fn relations(
     known: &[&TraceEvent],
     drawn: &Trace<'_>,

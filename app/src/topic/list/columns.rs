@@ -17,13 +17,14 @@ use crate::{
     },
 };
 
-/// With fewer rows, or a shorter common start, leaving it out would gain little.
+/// A prefix that all rows share is hidden only if there are enough rows and the prefix is long enough. Otherwise, hiding it
+/// gains little.
 const FEWEST_ROWS: usize = 3;
 const SHORTEST_KEY_START: usize = 6;
 const SHORTEST_TEXT_START: usize = 24;
 const WIDEST_COLUMN: usize = 28;
 
-/// What is said once above the list instead of in each row.
+/// The content that all rows share. It is shown once above the list instead of in each row.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Shared {
     key_start: String,
@@ -87,7 +88,7 @@ impl Shared {
                     break;
                 }
                 let own = fields(text).unwrap_or_default();
-                // A field that the preview cuts off may differ later.
+                // A field that is truncated in the preview may differ in its hidden part.
                 shared
                     .fields
                     .retain(|field| own.contains(field) && !field.as_str().ends_with('…'));

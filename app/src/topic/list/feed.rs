@@ -1,7 +1,7 @@
 //! Loads the window of the list, one request at a time.
 //!
-//! The live tail is no subscription: a node would then send every message of a busy topic. Instead, the page asks for
-//! the newest previews when the cluster's log has grown, and rests between two such requests.
+//! The live tail does not use a subscription, because a node would then send every message of a busy topic. Instead, the
+//! page requests the newest previews when the cluster's log has grown, and pauses between requests.
 
 mod triggers;
 
@@ -26,10 +26,11 @@ use crate::{
 };
 
 const REST: Duration = Duration::from_millis(250);
-/// The rest after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
+/// The pause after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
 const LONG_REST: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
-/// The rest after skipping [`FLOOD`] messages or more. Each answer then replaces the whole list, on a busy machine.
+/// The pause after skipping [`FLOOD`] messages or more. At that rate, each answer replaces the whole list, and the machine
+/// is already busy.
 const FLOOD_REST: Duration = Duration::from_secs(3);
 const FLOOD: u64 = 2_000;
 
@@ -45,7 +46,7 @@ pub(super) enum Tail {
 pub(crate) struct Feed {
     pub(crate) topic: Topic,
     pub(crate) window: RwSignal<Window>,
-    /// The place at which the window was opened. It follows the URL when the answer arrives.
+    /// The `Place` at which the window was opened. After the URL changes, it is updated when the answer arrives.
     pub(super) opened: RwSignal<Place>,
     pub(super) tail: RwSignal<Tail>,
     pub(super) running: RwSignal<Option<Request>>,
@@ -107,7 +108,7 @@ impl Feed {
         self.tail.get() == Tail::Following && !self.topic.live.paused()
     }
 
-    /// Stops following the topic, if the list does.
+    /// Stops following the topic's new messages. Does nothing if the list is not following them.
     pub(super) fn hold(self, tail: Tail) {
         if self.tail.get_untracked() == Tail::Following {
             self.tail.set(tail);
@@ -181,7 +182,7 @@ impl Feed {
                 self.window.write().merge(page);
             }
         }
-        // A lagging node may lack the offsets that the window waits for. Asking it again at once would never end.
+        // A lagging node may lack the offsets that the window waits for. Retrying at once would cause an endless loop.
         if request != Request::Open && self.window.read().loaded == loaded_before {
             return;
         }

@@ -15,7 +15,8 @@ pub(super) enum Request {
     Open,
     Older,
     Newer,
-    /// Loads the newest messages after the window. The previous such request has `skipped` this many offsets.
+    /// Loads the newest messages after the window. `skipped` is the number of offsets that the previous `Tail` request
+    /// skipped.
     Tail {
         skipped: u64,
         /// After a pause, the request asks for as many messages as the window can take.
@@ -26,7 +27,7 @@ pub(super) enum Request {
 }
 
 impl Request {
-    /// Returns the path of the request, after that of the topic.
+    /// Returns the path of the request, relative to the topic's API path.
     pub(super) fn path(self, place: &Place, window: &Window) -> String {
         let (loaded, mut limit, mut end) = (&window.loaded, PAGE_ROWS, Start::End);
         let (start, is_forward) = match (self, place.offset, place.start) {
@@ -64,7 +65,7 @@ impl Request {
         format!("/search{query}")
     }
 
-    /// Returns whether the user did not ask for this request. Any other request may replace it.
+    /// Returns whether the page makes this request automatically. Any other request may replace such a request.
     pub(super) fn is_background(self) -> bool {
         matches!(self, Self::Tail { .. } | Self::Recheck(_))
     }

@@ -73,7 +73,7 @@ fn form(topic: Topic, change: Change) -> AnyView {
         }
     };
     let (error, is_running) = (RwSignal::new(String::new()), RwSignal::new(false));
-    // Repeating a request repeats its id, so that the change is made once.
+    // A retry uses the same request id, so that the change is applied only once.
     let body = memo(move || plan.get().ok()?.body);
     let id = memo(move || body.with(|_| new_producer()));
     let submit = move |event: SubmitEvent| {

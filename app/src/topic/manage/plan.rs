@@ -17,7 +17,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) method: &'static str,
-    /// The path after that of the topic.
+    /// The path of the request, relative to the topic's API path.
     pub(super) path: &'static str,
     pub(super) body: Option<Map<String, Value>>,
     pub(super) consequence: String,
@@ -40,7 +40,7 @@ pub(super) fn delete(topic: &TopicDetails) -> Plan {
     }
 }
 
-/// The purge ends at the topic's present end, so that it deletes no more than the consequence says.
+/// Plans a purge. It stops at the topic's current end, so that it deletes no more than the dialog has announced.
 pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Plan {
     let end = topic.high_watermark + 1;
     let before = before.map_or(end, |before| before.min(end));
@@ -70,7 +70,8 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
     }
 }
 
-/// Creates the topic if there is none. Sends only the changed settings, because naming a newer one switches the log format.
+/// Plans a change of settings, which creates the topic if it does not exist. Sends only the changed settings, because
+/// sending a setting from a newer log format would raise the cluster's log format.
 pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan {
     let as_map = |settings: &TopicPolicy| match serde_json::to_value(settings) {
         Ok(Value::Object(map)) => map,

@@ -17,7 +17,7 @@ use crate::{
     ui::values::exact_span,
 };
 
-/// *Publish again* attaches a larger body as a file, because a text area becomes slow with it.
+/// *Publish again* attaches a body above this size as a file, because large texts make a text area slow.
 const MAX_EDITED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) enum Phase {
     Done,
     /// Nothing was stored, for this reason.
     Refused(String),
-    /// A part may be stored. The draft is locked, so that the next attempt has the same ids and bodies.
+    /// Some messages may already be stored. The draft is locked, so that the next attempt has the same ids and bodies.
     Interrupted(String),
 }
 
@@ -48,7 +48,8 @@ pub(crate) struct Composer {
     pub(super) shows_options: RwSignal<bool>,
     pub(super) phase: RwSignal<Phase>,
     pub(super) outbox: RwSignal<Outbox>,
-    /// The headers that *Publish again* has copied, as text and exactly. A value can contain a line break.
+    /// The headers that *Publish again* has copied, as `(displayed text, exact headers)`. The text alone is ambiguous,
+    /// because a value can contain a line break.
     copied_headers: StoredValue<(String, Headers)>,
 }
 

@@ -13,7 +13,7 @@ use crate::{
     ui::values::parse_span,
 };
 
-/// More lines than this are refused, if each is to be a message.
+/// Maximum number of lines when each line is published as a separate message. A longer text is refused.
 const MAX_LINES: usize = 1_000;
 
 pub(super) type Headers = Vec<(String, String)>;
@@ -129,7 +129,8 @@ fn http_name(name: &str) -> String {
     http
 }
 
-/// A text area turns every line end into `\n`. This restores those of the `pasted` text, if `typed` still contains it.
+/// Restores the original line endings of `pasted`, if `typed` still contains the pasted text. A text area turns every line
+/// ending into a line feed.
 pub(super) fn with_pasted_line_ends(typed: &str, pasted: &str) -> String {
     typed.replacen(&with_line_feeds(pasted), pasted, 1)
 }

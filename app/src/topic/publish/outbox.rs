@@ -36,7 +36,7 @@ impl Outbox {
         self.is_unknown = false;
     }
 
-    /// Takes note of a failed attempt, and describes it. If certainly nothing was stored, the outbox becomes empty.
+    /// Records a failed attempt, and returns its description. Empties the outbox if it is certain that nothing was stored.
     pub(super) fn fail(&mut self, error: &ApiError) -> String {
         self.is_unknown |= !error.is_refusal() && error.status != Some(503);
         let reason = if self.is_unknown {

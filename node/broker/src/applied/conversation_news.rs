@@ -1,4 +1,5 @@
-//! The recent changes of all conversations. Every node keeps them by log index, so a reader can go on at another node.
+//! The recent changes of all conversations, called *news*. Every node keeps them by log index, so a reader can resume on
+//! another node.
 
 use std::collections::VecDeque;
 
@@ -12,7 +13,8 @@ use wiber_protocol::{
     topic_op::TopicAction,
 };
 
-/// Maximum size of the kept news. Beyond it, the oldest news is dropped, and a reader who lacks it is told so.
+/// Maximum size of the kept news. Above this size, the oldest news is dropped, and readers that missed it are told about the
+/// loss.
 const MAX_BYTES: usize = 8 << 20;
 /// A page ends with the log entry at which it reaches this size.
 const PAGE_BYTES: usize = 128 << 10;
@@ -28,7 +30,7 @@ pub(crate) struct ConversationNews {
 struct RecentNews {
     news: VecDeque<(u64, News)>,
     bytes: usize,
-    /// All news behind this log index is kept. `None` before the first entry.
+    /// All news after this log index is kept. `None` before the first entry.
     floor: Option<u64>,
 }
 
@@ -119,7 +121,7 @@ impl ConversationNews {
         self.changed.send_replace(());
     }
 
-    /// Returns the news behind the log index `after`. The node has applied at least the entry `applied`.
+    /// Returns the news that follows the log index `after`. The node has applied at least the entry `applied`.
     pub(crate) fn page(&self, after: u64, applied: u64) -> NewsPage {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);
@@ -127,7 +129,7 @@ impl ConversationNews {
             lost: after < floor,
             ..NewsPage::default()
         };
-        // After a loss, the reader lists again, which makes all earlier news useless.
+        // A reader that has lost news reloads the conversation list, so it needs none of the earlier news.
         page.next.log_index = if page.lost { applied.max(floor) } else { after };
         let (first, mut size) = (kept.news.partition_point(|(at, _)| *at <= page.next.log_index), 0);
         for (at, news) in kept.news.range(first..) {

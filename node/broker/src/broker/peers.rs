@@ -20,7 +20,7 @@ use crate::{cluster::peer::server::serve_connection, platform::transport::Connec
 /// The start of a side connection's first frame. No frame of the Raft protocol begins like this.
 const MAGIC: &[u8] = b"NATS";
 
-/// What became of another node's connection.
+/// The result of serving another node's connection.
 pub enum Peer {
     /// The connection has ended, for this reason.
     Ended(String),

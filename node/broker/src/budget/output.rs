@@ -29,8 +29,8 @@ pub use self::account::{Account, MemoryCharge, PageReservation};
 
 /// Maximum total size of the output that waits for clients, in bytes.
 pub const MAX_BYTES: usize = 256 << 20;
-/// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
-/// messages, so that they never queue behind a crowd of large reads.
+/// Large pages are read only while the total stays below this size. The rest of the budget is reserved for subscribers with
+/// small messages, so that they never queue behind many large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
 /// The part of the budget that unsent output must leave free for reads. If the output leaves less, a read that waits
 /// for memory disconnects stalled clients. If it leaves enough, the read just waits for other reads to release their

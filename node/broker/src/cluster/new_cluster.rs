@@ -50,10 +50,11 @@ struct FolderContents {
     committed: Option<u64>,
 }
 
-/// Gives the data folder of the node `own` a new identity, as the first member of a new cluster. Logs first which
-/// messages may be missing. Does nothing if an earlier start with `--force-new-cluster` has already done it.
+/// Gives the data folder of the node `own` a new identity, as the first member of a new cluster. First logs which messages
+/// may be missing. Does nothing if an earlier start with `--force-new-cluster` has already changed the identity.
 ///
-/// `given_up` is the value of `--give-up-entry`, and `only_prepares` that of `--prepare`. Fails if the old cluster still has a majority.
+/// `given_up` is the value of `--give-up-entry`, and `only_prepares` is the value of `--prepare`. Fails if the old cluster
+/// still has a majority.
 pub fn force(
     identity: Identity,
     own: &NodeSpec,
@@ -87,7 +88,7 @@ pub fn force(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // Options can be left over in the command of a service, but that command has no `--prepare`.
+    // A service's command line may contain leftover options, but never `--prepare`. So `--prepare` indicates a new request.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
@@ -111,7 +112,8 @@ pub fn force(
         return Ok(identity);
     }
     if let Some(from) = given_up.filter(|_| !is_cut) {
-        // The command was probably repeated. It would delete everything that the new cluster has stored.
+        // The operator has probably repeated the command. Running it again would delete everything that the new cluster has
+        // stored.
         if other_entry.is_none() {
             bail!(
                 "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \

@@ -1,8 +1,8 @@
-//! Finds out whether a consumer has something to deliver, and waits until it may have.
+//! Predicts whether a consumer has records to deliver, and waits until it might have some.
 //!
-//! Pulls and NATS consumers commit a request only if this node's state predicts that the request will have an effect,
-//! so waiting writes nothing to the log. The prediction is [`wiber_state::State::plan`], the same plan that `apply`
-//! would make, so no rule is duplicated here.
+//! Pulls and NATS consumers commit a request only if this node's state predicts that the request will have an effect, so
+//! waiting writes nothing to the log. The prediction is [`wiber_state::State::plan`], the same plan that `apply` would make,
+//! so no rule is duplicated here.
 
 use std::{sync::Arc, time::Duration};
 

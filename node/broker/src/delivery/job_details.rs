@@ -252,7 +252,8 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // The letter of a job with a note was not read. Only a worker's answer stores a note.
+            // If a job has an error note, its dead letter was not read, so the reason may be missing. Only a worker's answer
+            // stores a note, so the reason must be `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {

@@ -22,7 +22,7 @@ use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Re
 /// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const NOTHING: &[u8] = b"null";
-/// A node warns at most so often about readers that miss results.
+/// The minimum time between two warnings about readers that miss results.
 const QUIET_MS: u64 = 600_000;
 
 /// Identifies the job of a result that is written to `results.<queue>`, where older client libraries read it.
@@ -73,7 +73,8 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
 }
 
 impl Replica {
-    /// Logs that a reader of the whole `topic` misses results, if that is `results.<queue>`. An older library cannot say so.
+    /// If `topic` is `results.<queue>`, logs a warning that a client reading the whole topic misses results. An older client
+    /// library cannot report this itself.
     pub(crate) fn warn_of_missed_results(&self, topic: &str) {
         let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
             return;

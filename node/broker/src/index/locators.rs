@@ -20,15 +20,15 @@ use wiber_folder::atomic_file::at;
 pub(crate) use self::form::{Draft, Locator, Row, TopicHash};
 use super::{Damage, Index, not_found};
 
-/// Releases without locators delete temporary files when they start. So after a downgrade, no locator outlives its
-/// records.
+/// The suffix makes a locator look like a temporary file, which releases without locators delete at startup. So after a
+/// downgrade, no locator outlives its records.
 const SUFFIX: &str = ".locator.tmp";
 
 /// The heads of the usable locators. Each covers a sealed index segment, or a part of one that was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
-    /// Set when a reader has lacked the locator of a sealed segment.
+    /// Set when a reader needed the locator of a sealed segment and found none.
     pub is_missed: AtomicBool,
 }
 
@@ -73,7 +73,8 @@ impl Index {
         Ok(files)
     }
 
-    /// Loads the locators from the entry `next` on that describe this log and do not overlap. Deletes all others.
+    /// Loads the locators that start at or after the entry `next`, belong to this log and do not overlap. Deletes all other
+    /// locators.
     pub(super) fn open_locators(&self, mut next: u64) -> io::Result<()> {
         for (first_index, path) in self.locator_files()? {
             match (first_index >= next).then(|| self.read_locator(&path)) {
@@ -101,8 +102,8 @@ impl Index {
         Ok(locator)
     }
 
-    /// Writes a locator, which replaces those that begin within its entries. Fails with `NotFound` if a cut has deleted the
-    /// entries meanwhile.
+    /// Writes a locator, replacing the existing locators that start within its range of entries. Fails with `NotFound` if a
+    /// cut has deleted the entries meanwhile.
     pub(crate) fn save_locator(&self, draft: Draft) -> io::Result<()> {
         let (locator, bytes) = draft.encode();
         let written = self.writing.lock();
@@ -139,8 +140,8 @@ impl Index {
         locator.rows(&*self.disk.open(&self.locator_path(locator))?, topic, offset)
     }
 
-    /// Deletes a locator with which a read has failed, so that it is written again. Does nothing if it was replaced or
-    /// deleted during the read.
+    /// Deletes a locator after a read through it has failed, so that the locator is rebuilt. Does nothing if the locator was
+    /// replaced or deleted during the read.
     pub(crate) fn discard_locator(&self, locator: &Arc<Locator>, damage: &Damage) {
         let mut all = self.locators.by_first_index.lock();
         if all

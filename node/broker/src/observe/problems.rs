@@ -1,8 +1,8 @@
 //! The table of everything that can be wrong with a group (`docs/monitoring.md`).
 //!
-//! A problem is shown to people as a [`Harm`], reported to alerts under a label, or both. The two conditions of a row
-//! differ on purpose. A harm has waited until the problem has lasted, and can be dismissed. A label is reported at once,
-//! because each alert has its own delay.
+//! A problem is shown to people as a [`Harm`], reported to alerts under a label, or both. Each row deliberately has
+//! different conditions for the two. A harm appears only after the problem has lasted for a while, and can be dismissed. A
+//! label is reported at once, because each alert has its own delay.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const AFTER_LOSS: Duration = Duration::from_hours(24);
 /// One row of [`PROBLEMS`].
 pub(super) struct Problem {
     harm: Option<(Harm, Condition<Diagnosis>)>,
-    /// The value of the metrics' label `trouble`, and when a group has it.
+    /// The value of the metrics' label `trouble`, and the condition under which a group gets that label.
     pub alert: Option<(&'static str, Trigger)>,
     /// Whether a paused group can have this problem.
     applies_in_pause: bool,
@@ -29,9 +29,10 @@ type Condition<T> = fn(&T) -> bool;
 
 #[derive(Clone, Copy)]
 pub(super) enum Trigger {
-    /// The problem lasts while the condition holds. Its time counts from the first such round.
+    /// The problem lasts while the condition holds. Its start time is the first round in which the condition held.
     While(Condition<Comparison>),
-    /// The problem lasts for a period after the condition held. Its time counts from the last such round.
+    /// The problem lasts for the given period after the condition held. Its start time is the last round in which the
+    /// condition held.
     After(Duration, Condition<Comparison>),
 }
 
@@ -50,12 +51,12 @@ pub(super) struct Diagnosis {
     pub is_behind: bool,
 }
 
-/// A group's sample, compared with that of the previous round.
+/// The result of comparing a group's current sample with its sample from the previous round.
 pub(super) struct Comparison {
     pub new_losses: u64,
     pub new_dead_letters: u64,
     pub parked_keys: u64,
-    /// The open jobs, without sleeping jobs and those that wait for their keys.
+    /// The number of open jobs, excluding sleeping jobs and jobs that wait for their keys.
     pub lag: u64,
     pub is_paused: bool,
     /// Jobs are open, and no member can take them.

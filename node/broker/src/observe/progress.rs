@@ -161,9 +161,10 @@ pub(crate) struct RatesAndTimers {
     oldest: Option<(u64, u64, bool)>,
     waited_ms: Option<u64>,
     ran_ms: Option<u64>,
-    /// When a rate limit last held jobs back. A single round can miss the limit, which opens for each next job.
+    /// When a rate limit last held jobs back. A single sample can miss the limit, because the limit lifts briefly whenever
+    /// the next job may start.
     rate_limited_at: Option<Instant>,
-    /// The number of waiting jobs `LONG_MS` after `waiting_since`.
+    /// The number of waiting jobs at the time `waiting_since + LONG_MS`. It is the baseline for detecting a growing backlog.
     initial_backlog: u64,
 }
 

@@ -1,7 +1,7 @@
 //! The unanswered appends to one follower.
 //!
-//! Every other request to the follower waits behind them, and they are sent in vain if the leader changes. So the window
-//! follows the link's speed, as that of TCP does: it grows while answers come soon, and halves when they are late.
+//! Every other request to the follower waits behind these appends, and they are wasted if the leader changes. So the window
+//! adapts to the link's speed, like a TCP window: it grows while answers arrive quickly, and halves when they are late.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -25,7 +25,7 @@ pub(crate) fn found(
     own: RaftId,
     founding: &Membership,
 ) -> io::Result<()> {
-    // A log that damage has emptied may have known other members than the first ones.
+    // If damage has emptied the log, the lost entries may have changed the founding membership.
     let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
     if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
         return Ok(());

@@ -74,9 +74,9 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// Chunks from this log index on count as temporary disk use: this node's log also holds the records that they
-    /// copy, and a later cut frees those originals. Earlier chunks copy records from before the snapshot, which this
-    /// node does not store, so no cut will free their originals.
+    /// Chunks from this log index on count as temporary disk use, because this node's log also holds their original records,
+    /// which a later cut frees. Earlier chunks are copies of records from before the snapshot. This node does not store
+    /// those originals, so a cut has nothing to free.
     own_copies_from: RwLock<u64>,
 }
 

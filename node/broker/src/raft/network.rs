@@ -83,8 +83,8 @@ pub(crate) trait PeerCheck: Send + Sync + 'static {
     }
 }
 
-/// The log index up to which this node wants to delete its log. A leader's engine postpones that while it sends these
-/// entries to a follower.
+/// The log index up to which this node wants to delete its log. A leader's engine postpones the deletion while it sends the
+/// affected entries to a follower.
 #[derive(Default)]
 pub(super) struct PurgeGoal(AtomicU64);
 

@@ -80,8 +80,9 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 
 const CANNOT_APPLY: &str = "cannot apply log entry";
 
-/// Returns the state machine's own words from an error of the engine, if applying has failed. The engine keeps only the text of
-/// a cause, and puts the last index of the batch before it, which an operator could mistake for the failed entry.
+/// Extracts the state machine's error message from an engine error, if applying an entry has failed. The engine keeps the
+/// cause only as text, and prefixes it with the last index of the batch. An operator could mistake that index for the index
+/// of the failed entry.
 pub(super) fn apply_failure(error: &impl ToString) -> Option<String> {
     let mut text = error.to_string();
     text.rfind(CANNOT_APPLY).map(|at| text.split_off(at))

@@ -185,7 +185,7 @@ fn append_blanks(store: &LogStore, count: u64) {
     stored.expect("a log that takes entries");
 }
 
-/// The engine keeps in memory what the stream returns. A node that is far behind must not load its whole log.
+/// The engine keeps all entries of the stream in memory. A node that is far behind must not load its whole log.
 #[tokio::test]
 async fn the_engine_gets_no_content_of_the_entries_to_apply_and_few_of_a_long_range() {
     let (_folder, mut store, mut machine) = Builder.build().await.expect("a store");

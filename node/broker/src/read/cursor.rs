@@ -86,15 +86,15 @@ impl Cursor {
         }
     }
 
-    /// Makes a pattern's cursor look for the deletions of the entry `first_index` and all later ones.
+    /// Makes a pattern's cursor check for records that the log entry `first_index` or a later entry deletes.
     pub(crate) fn report_deletions(&mut self, first_index: u64) {
         if let CursorKind::Pattern(cursor) = &mut self.of {
             cursor.unchecked_index = Some(first_index);
         }
     }
 
-    /// Returns the Lamport time after which unread records may have been deleted since the last call. Call it after each read, and
-    /// tell the client before it gets the records of that read.
+    /// Checks whether unread records may have been deleted since the last call. If so, returns the Lamport time after which
+    /// records may be missing. Call this after each read, and tell the client before sending it the records of that read.
     pub(crate) async fn deleted_after(&mut self) -> Option<u64> {
         match &mut self.of {
             CursorKind::Topic(_) => None,

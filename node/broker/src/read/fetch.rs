@@ -1,6 +1,7 @@
 //! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
 //!
-//! Records that cleaning has copied are read from their chunks. Where a locator has a record, only the record is read.
+//! Records that cleaning has copied are read from their chunks. If a locator lists a record, only that record is read, not
+//! its whole entry.
 //!
 //! Entries in memory are read at once. Files are read on the blocking pool.
 
@@ -70,7 +71,7 @@ pub(crate) enum OnDamage {
     Fail,
 }
 
-/// Who reads a page.
+/// The purpose for which a page is read.
 #[derive(Clone, Copy)]
 enum ReadPurpose {
     Client,

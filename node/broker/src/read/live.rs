@@ -72,8 +72,8 @@ impl LiveReader {
         }
     }
 
-    /// Returns the note of an applied entry, with the locked state. If the entry's index segment is sealed, `tables` has
-    /// that segment's tables afterwards.
+    /// Returns `(locked state, note)` for an applied entry. If the entry's index segment is sealed, also stores that
+    /// segment's tables in `tables`.
     pub(crate) fn note(
         &self,
         log_index: u64,

@@ -12,13 +12,13 @@ use wiber_state::Committed;
 
 use super::fetch::FetchError;
 
-/// Maximum number of cached [`Lines`], and their maximum total size in bytes. Those of the oldest entry are dropped
-/// first. The cache is this large because, on a busy node, the positions of a thousand subscribers can span several
-/// hundred entries.
+/// Maximum number of cached [`Lines`], and their maximum total size in bytes. The lines of the oldest entry are dropped
+/// first. The cache is this large because, on a busy node, the positions of a thousand subscribers can span several hundred
+/// entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// The cached lines of a log entry are dropped once the entry being cached is this many entries newer. Otherwise, on a
-/// node with few subscribers, unused lines would pile up for hours.
+/// When the lines of a log entry are cached, the lines that are this many entries older are dropped. Otherwise, on a node
+/// with few subscribers, unused lines would pile up for hours.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
 /// The formatted lines of one log entry's records, for a topic or a pattern. Deleted records are included, so each

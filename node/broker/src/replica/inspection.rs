@@ -1,4 +1,4 @@
-//! What the simulation's oracles and scenarios may see of a replica, beyond what a port sees.
+//! Exposes internals of a replica to the simulation's oracles and scenarios. Ports do not see these internals.
 
 use wiber_protocol::ids::LogId;
 use wiber_storage::Log;

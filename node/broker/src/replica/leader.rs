@@ -136,8 +136,8 @@ impl Replica {
         })
     }
 
-    /// Returns whether the engine only still leads because it cannot step down. To do so, it must save the new term, and on a
-    /// full disk that write can wait for space.
+    /// Returns whether the engine is still the leader only because it cannot step down. To step down, the engine must save
+    /// the new term. On a full disk, that write may have to wait for space.
     pub(crate) fn is_replaced(&self, state: RaftState<'_>) -> bool {
         state.is_leader()
             && state.term() == self.disk.replaced_term.load(Relaxed)

@@ -410,7 +410,7 @@ impl StatusSource for StatusBoard {
             let StorageStatus {
                 damage, lost_tail, ..
             } = self.repairs.status();
-            // A disk that hangs is named first, because no damage can be repaired until it works again.
+            // Report a hanging disk first, because no damage can be repaired until the disk works again.
             let hang = self
                 .replica
                 .get()

@@ -86,7 +86,7 @@ impl Addresses {
         *self.hinted.lock() = Some(leader);
     }
 
-    /// Remembers the address that a member of the cluster said about itself.
+    /// Remembers the address that a member of the cluster has announced as its own.
     fn announce(&self, member: Member) {
         let mut announced = self.announced.lock();
         if announced.len() >= MAX_ANNOUNCED && !announced.contains_key(&member.name) {

@@ -128,7 +128,7 @@ struct Shared {
     rtts_us: Mutex<VecDeque<u64>>,
     /// When the newest round trip ended.
     measured_at: Mutex<Instant>,
-    /// When a part of a large frame last passed the link, in either direction.
+    /// When a part of a large frame was last sent or received on this link.
     moved_at: Mutex<Instant>,
     disk_hangs: AtomicBool,
 }
@@ -315,7 +315,8 @@ impl Link {
             .unwrap_or_else(|_| Err(self.timed_out(max_wait)))
     }
 
-    /// Like [`Self::call`], for a large request or answer: waits as [`Self::unless_stalled`] does.
+    /// Like [`Self::call`], but for a large request or answer. Keeps waiting while the transfer makes progress, see
+    /// [`Self::unless_stalled`].
     pub(crate) async fn transfer(
         &self,
         request: Request,
@@ -326,8 +327,8 @@ impl Link {
         self.unless_stalled(Instant::now(), max_stall, answered).await
     }
 
-    /// Waits for `answer` until `max_stall` after `since`, and longer while large frames keep moving. A fixed timeout
-    /// would repeat a transfer for ever if the link is too slow for it.
+    /// Waits for `answer` until `since + max_stall`. The deadline is extended while the transfer of large frames makes
+    /// progress. With a fixed timeout, a transfer over a slow link could time out and be retried for ever.
     pub(crate) async fn unless_stalled(
         &self,
         mut since: Instant,

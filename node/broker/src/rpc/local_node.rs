@@ -1,4 +1,4 @@
-//! What all connections to other nodes know about this node.
+//! The information about this node that all its connections to other nodes share.
 
 use std::sync::Arc;
 

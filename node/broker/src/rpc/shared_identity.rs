@@ -27,7 +27,7 @@ struct Inner {
     formed: OnceLock<FormedCluster>,
     /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
     awaited: RwLock<Vec<Member>>,
-    /// The cluster that a founder has announced, until discovery takes it.
+    /// The cluster that a founder has announced. It is stored here until discovery picks it up.
     announced: Mutex<Option<FormedCluster>>,
     announcement: Notify,
     continues_log: bool,

@@ -30,7 +30,8 @@ use crate::{
 const PREVIEW_CHARS: usize = 200;
 /// The number of conversations whose last messages are loaded at once. Each load can hold a whole log entry.
 const LOADS: usize = 5;
-/// A watch gathers changes for this long before it lists again, so a busy conversation costs at most 20 lists a second.
+/// A watch collects changes for this long before it rebuilds its list. So a busy conversation causes at most 20 rebuilds per
+/// second.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
 
 /// A page of conversations that is kept current.
@@ -61,7 +62,7 @@ impl ConversationWatch {
 }
 
 impl Session {
-    /// Watches first and then lists, so that no change falls between the two.
+    /// Starts the watch before it lists the conversations, so that no change in between is missed.
     pub async fn watch_conversations(
         &self,
         query: ConversationQuery,

@@ -27,7 +27,7 @@ pub struct Following {
 }
 
 impl Session {
-    /// Starts a subscription. If it asks only for new records, it does not get those that this session wrote earlier.
+    /// Starts a subscription. A subscription to only new records skips the records that this session wrote earlier.
     /// `deletions` turns on [`Following::deleted_after`].
     pub async fn follow(
         &self,
@@ -59,7 +59,8 @@ impl Session {
             start => replica.follow(pattern, keys, start, request.kept, own).await,
         }?;
         if deletions {
-            // A reader that starts with the oldest stored record has not asked for those that are deleted already.
+            // If the reader starts at the oldest stored record, do not report earlier deletions. The reader has not asked
+            // for those records.
             cursor.report_deletions(if request.start == SubscribeStart::Beginning {
                 next_index
             } else {
@@ -103,8 +104,8 @@ impl Following {
         self.cursor.mark_unchanged();
     }
 
-    /// Returns the Lamport time after which unread records of a pattern may have been deleted. Call it after each read, and tell the
-    /// client before it gets the records of that read.
+    /// Checks whether unread records of a pattern may have been deleted. If so, returns the Lamport time after which records
+    /// may be missing. Call this after each read, and tell the client before sending it the records of that read.
     pub async fn deleted_after(&mut self) -> Option<u64> {
         self.cursor.deleted_after().await
     }

@@ -249,7 +249,8 @@ impl Session {
             filter.state.map_or("any", JobStatus::word)
         ));
         let steer = async {
-            // A unique name alone stands for a job, as an id does, so the job's own user may cancel it.
+            // A filter with only a unique name identifies a job, just like an id. So the job's owner may cancel the job with
+            // such a filter.
             let mut only_name = JobFilter::default();
             only_name.unique = Some(filter.unique.clone().unwrap_or_default());
             let owners_may = steering == Steering::Cancel && *filter == only_name;

@@ -8,7 +8,8 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use super::{AccessError, Session};
 use crate::rights::TopicRight;
 
-/// A listener that is more than this many texts behind loses the oldest ones. With the longest texts, that is 32 MiB for the node.
+/// A listener that is more than this many texts behind loses the oldest ones. If all texts have the maximum length, the
+/// backlog takes 32 MiB per node.
 const BACKLOG: usize = 1_024;
 
 /// Receives the texts that other sessions relay.
@@ -31,7 +32,8 @@ impl RelayListener {
 }
 
 impl Session {
-    /// Begins to listen. Presence tells who reads which topic, so this needs the right to read all topics.
+    /// Starts listening to relayed texts. This needs the right to read all topics, because presence texts reveal who reads
+    /// which topic.
     pub fn listen_to_relay(&self) -> Result<RelayListener, AccessError> {
         self.rights.check_follow(">")?;
         let relay = self.broker.relay.get_or_init(|| broadcast::Sender::new(BACKLOG));
@@ -41,7 +43,8 @@ impl Session {
         })
     }
 
-    /// Sends a text to the other listeners. It can speak for any user, so this needs the right to publish to all topics.
+    /// Sends a text to the other listeners. This needs the right to publish to all topics, because a text can claim to come
+    /// from any user.
     pub fn relay(&self, text: String) -> Result<(), AccessError> {
         self.rights.check_topic(TopicRight::Publish, ">")?;
         if let Some(relay) = self.broker.relay.get() {

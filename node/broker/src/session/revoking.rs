@@ -49,7 +49,7 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        // Skip the revocation if the log format is too old for it, because a revocation must not trigger a format
+        // Skip the revocation if the log format does not support revocations, because a revocation must not trigger a format
         // switch. This node may not have applied a recent switch yet, so check again after a strong read.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {

@@ -42,7 +42,7 @@ use crate::{
 const SUBMISSION_RECORDS: usize = 512;
 const SUBMISSION_BYTES: usize = 256 << 10;
 
-/// Why a [`Writer`] has not taken a message or a change.
+/// Why a [`Writer`] has refused a message or a change.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     #[error(transparent)]

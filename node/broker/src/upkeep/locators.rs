@@ -1,5 +1,5 @@
-//! Writes the missing locators (`index/locators.rs`) on every node, with the time and the disk space that publishing does
-//! not need.
+//! Writes the missing locators (`index/locators.rs`) on every node. Uses only the time and the disk space that publishing
+//! does not need.
 
 mod scan;
 
@@ -18,13 +18,13 @@ use crate::{platform::runtime, replica::Replica};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
-/// The growing index segment gets up to so many locators. One replaces them when the segment is sealed.
+/// Maximum number of locators for the growing index segment. When the segment is sealed, a single locator replaces them.
 const PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the pause after a step is this multiple of the step's time, or the second one while readers lack
-/// locators.
+/// On a busy node, the pause after a step is this multiple of the step's duration. While readers lack locators,
+/// `PAUSE_PER_MISSED_WORK` applies instead.
 const PAUSE_PER_WORK: u32 = 100;
 const PAUSE_PER_MISSED_WORK: u32 = 4;
 
@@ -35,7 +35,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     // The first indexes of the locators that could not be written. They are tried again after all others.
     let mut failed = BTreeSet::new();
     loop {
-        // After a release, wait for more room than it has made. Otherwise the same files would come and go.
+        // After deleting locators to free space, wait until there is more room than the deletion has freed. Otherwise the
+        // same files would be written and deleted again and again.
         let done = if !has_room(&replica, 2 * released_bytes) {
             replica.await_period(PERIOD).await;
             release_if_scarce(&replica)
@@ -62,7 +63,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Returns whether disk space would be plentiful even with `bytes` less.
+/// Returns whether there would still be plenty of disk space after using another `bytes`.
 fn has_room(replica: &Replica, bytes: u64) -> bool {
     let space = &replica.disk_space;
     space.log.has_disk_space() && !space.is_scarce(space.report().room_bytes().saturating_sub(bytes))
@@ -79,13 +80,13 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Chooses the entries of the next locator: the newest sealed segment that lacks its own, or else the rest of the growing
-/// segment.
+/// Chooses the entries for the next locator. Prefers the newest sealed segment that has no locator of its own. Otherwise
+/// chooses the remaining entries of the growing segment.
 fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
-    // A few topics that share the log are dense, so a scan would find little.
+    // If only a few topics share the log, they are dense (see `DENSE_BYTES`). A scan would then find few records to list.
     if !state.is_complete() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }
@@ -154,7 +155,7 @@ impl Pace {
         self.is_busy
     }
 
-    /// Waits after a step that has taken `work`. The pause ends early when the load ends.
+    /// Pauses after a step whose duration was `work`. The pause ends early when the node is no longer busy.
     async fn pause(&mut self, replica: &Replica, work: Duration) {
         let is_missed = replica.index.locators.is_missed.swap(false, Relaxed);
         let until = Instant::now()

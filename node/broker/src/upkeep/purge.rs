@@ -16,8 +16,8 @@ const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 const PAUSE: Duration = Duration::from_millis(50);
 const REMINDER_PERIOD: Duration = Duration::from_secs(1);
 
-/// Deletes this node's log entries up to `cut`, each time that `cut` changes. Waits a while for the `backups` that
-/// need them, unless the disk is full. Runs until the engine stops. Returns an error if the disk fails.
+/// Deletes this node's log entries up to `cut`, each time that `cut` changes. Unless the disk is full, first waits a while
+/// for any `backups` that still need these entries. Runs until the engine stops. Returns an error if the disk fails.
 pub(crate) async fn run(
     raft: Raft,
     histories: Arc<Histories>,

@@ -235,7 +235,7 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         || purpose.is_some_and(|purpose| space.admits(purpose, RECORD_BYTES))
 }
 
-/// Returns those of the [`due_records`] that the disk has room for.
+/// Like [`due_records`], but returns only the records that the disk has room for.
 fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {

@@ -1,5 +1,5 @@
-//! An *advance request* asks for the next messages of a NATS consumer before there are any. The leader keeps it in memory, and
-//! appends it behind the next matching message. So the message and its delivery share a commit.
+//! An *advance request* asks for the next messages of a NATS consumer before they exist. The leader keeps the request in
+//! memory, and appends it after the next matching message. So the message and its delivery share a commit.
 //!
 //! In the log, an advance request looks like any other request. It is either appended or withdrawn, never both.
 

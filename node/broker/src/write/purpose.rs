@@ -43,7 +43,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
     match Command::of(record) {
-        // The user whom an operator removes may be the one who has filled the disk.
+        // Removing a user must work on a full disk, because that user may have filled the disk.
         Command::Publish | Command::Topic(TopicAction::Create { .. }) if topic == REMOVALS_TOPIC => {
             Some(Consuming)
         }

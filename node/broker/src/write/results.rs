@@ -1,11 +1,11 @@
 //! Lets a job end even if a full disk has no room for the job's result.
 //!
 //! A result can be larger than its job. A worker sends the result either as a note after the acknowledgement, or as a
-//! message to `results.<queue>` in a finish. If the result does not fit, the leader stores a tombstone instead, with
-//! the cause in a header. It does not store an empty value, because older clients would mistake that for the result.
+//! message to `results.<queue>` in a finish. If the result does not fit, the leader stores a tombstone instead, with the
+//! cause in a header. It does not store an empty value, because older clients would mistake that for the result.
 //!
-//! A result is *awaited* if a parent job needs it. Such a result is the last to go: it may stay in the reserve, other
-//! results make way for it, and it waits until the ended jobs have been removed.
+//! A result is *awaited* if a parent job needs it. An awaited result is dropped only as a last resort: it may stay in the
+//! reserve, other results are dropped first, and it waits for space until the ended jobs have been removed.
 
 use std::time::Duration;
 
@@ -30,9 +30,10 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
 /// stores a tombstone in place of each result.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Like `PATIENCE`, for an awaited result. A full disk keeps ended jobs for ten seconds, and cleaning must follow.
+/// Like `PATIENCE`, for an awaited result. It is longer, because ended jobs are kept for ten seconds on a full disk, and
+/// cleaning must then free their space.
 const PATIENCE_OF_PARENTS: Duration = Duration::from_secs(20);
-/// A shortage of space for awaited results is over once none has lacked space for this long.
+/// A shortage of space counts as over when no awaited result has lacked space for this long.
 const END_OF_SHORTAGE: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -103,8 +104,8 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 pub(super) struct Results {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
-    /// The same times for awaited results. A single result that fits does not reset them, or each little space that
-    /// cleaning frees would stall the queue again.
+    /// Like `waiting`, for awaited results. A single result that fits does not reset these times. Otherwise the queue would
+    /// stall again each time that cleaning frees a little space.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }

@@ -1,4 +1,4 @@
-//! Takes the bases of a continuous backup, in turns with the deletion of old files.
+//! Takes the bases (full backups) of a continuous backup, and deletes old files in between.
 
 use std::{
     collections::BTreeMap,
@@ -28,18 +28,19 @@ use crate::output::{print, warn};
 const PART_BYTES: usize = 16 << 20;
 /// After repeated failures, the pause before the next base grows to this time. Each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// Without a base, nothing new can be restored.
+/// Replaces `LONGEST_PAUSE` while new entries cannot be restored for lack of a base.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
-/// A base waits this long for the pieces up to its last entry.
+/// How long a new base waits until the stored pieces reach the base's last entry.
 const PIECES_PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
-    /// Runs until the claim ends. Unless the backup `has_begun`, a refusal of the nodes that will not pass ends it.
+    /// Takes bases and deletes old files until this writer's claim ends. A permanent refusal by the nodes ends the backup,
+    /// but only while `has_begun` is false.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
         let (mut troubles, mut pause, mut pruner) = (Troubles::default(), PAUSE, Pruner::new());
         loop {
-            // Deleting comes first, because the place may be full.
+            // Delete old files first, because the store may be full.
             pruner.due.extend(self.progress.lock().take_outdated(self.keep));
             pruner.work(self.store);
             let (needs_base, mut files) = (self.progress.lock().needs_base(self.keep), BTreeMap::new());
@@ -115,7 +116,8 @@ impl Follower<'_> {
             parts.last_checksum = Some(entry.checksum());
         }
         parts.follows_gap = parts.follows_gap || !self.await_pieces();
-        // A writer that has taken over deletes the parts of an unfinished base. `watch` reports a head that cannot be read.
+        // Check the claim, because another writer that has taken over deletes the parts of an unfinished base. Ignore an
+        // unreadable head here: `watch` reports that error.
         if let Err(error) = claim::check(self.store)
             && (error.is::<WouldMixBackups>() || error.is::<Changed>())
         {
@@ -123,7 +125,7 @@ impl Follower<'_> {
         }
         parts.bytes = Some(bytes);
         put(None, &serde_json::to_vec(&parts)?.into())?;
-        // This base will be the reason to delete older ones.
+        // Verify this base, because older bases will be deleted once it exists.
         self.check_base(files)?;
         {
             let progress = &mut *self.progress.lock();
@@ -142,7 +144,8 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Lets the pieces begin behind a new base, if they cannot go on. Returns whether the base follows a gap.
+    /// Registers a new base. If the pieces have no position to continue from, they start after this base. Returns whether
+    /// the base follows a gap.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
         ensure!(is_own, Changed::Cluster);
@@ -159,15 +162,15 @@ impl Follower<'_> {
         Ok(progress.restorable().is_none() || progress.mending.is_some())
     }
 
-    /// Returns whether the pieces reach the new base in time. After a crash, the next writer goes on behind the base, so the
-    /// moments between the last piece and the base would be lost.
+    /// Waits for the stored pieces to reach the new base, and returns false on a timeout. After a crash, the next writer
+    /// continues after the base. So without this wait, the moments between the last piece and the base could be lost.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
         while !has_reached() && began.elapsed() < PIECES_PATIENCE && self.pause(PAUSE / 5) {}
         has_reached()
     }
 
-    /// Fails unless the place lists all these files.
+    /// Fails unless the store lists all of `files`.
     fn check_base(&self, files: &BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut keys: Vec<_> = files.keys().map(String::as_str).collect();
         while !keys.is_empty() {
@@ -180,7 +183,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Warns if the oldest kept base has lost a file. Nothing can mend that, but an expiry rule should not shorten `--keep` unseen.
+    /// Warns if the oldest kept base has lost a file. The loss cannot be repaired, but the user should know if an expiry
+    /// rule deletes files earlier than `--keep` says.
     fn check_oldest(&self) {
         let oldest = {
             let bases = &self.progress.lock().catalog.bases;
@@ -193,7 +197,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Repeats a request of a base, which is costly to begin again. No error is [`PermanentError`], because it may concern only one file.
+    /// Retries one request of a base, because restarting the whole base is expensive. Never returns a [`PermanentError`],
+    /// because the error may concern only one file.
     fn persist<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;
         loop {

@@ -29,17 +29,17 @@ pub(crate) struct Moment {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     pub cluster_id: ClusterId,
-    /// `None` after the writer has ended in order.
+    /// The current writer. `None` after the writer has shut down cleanly.
     pub writer: Option<Writer>,
-    /// Rises as long as the writer runs.
+    /// A heartbeat counter, which rises as long as the writer runs.
     pub beat: u64,
-    /// The writer has ended if `beat` stands still for this long. Older writers do not say it.
+    /// The writer counts as stopped if `beat` does not change for this long. Older writers do not set this field.
     pub silence_s: Option<u8>,
     #[serde(flatten)]
     pub extent: Extent,
 }
 
-/// What the writer says that the place has.
+/// The part of the log that the backup covers, according to its writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extent {
     pub newest: Option<Moment>,
@@ -52,7 +52,7 @@ pub(super) struct Extent {
 pub(super) struct Writer {
     pub host: String,
     pub pid: u32,
-    /// Tells among which processes `pid` counts.
+    /// The process namespace in which `pid` is valid.
     pub namespace: String,
     pub token: u32,
 }
@@ -61,7 +61,7 @@ pub(super) struct Writer {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Parts {
     pub checksums: Vec<u32>,
-    /// The size of all parts. Older writers do not say it.
+    /// The total size of all parts. Older writers do not set this field.
     pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
@@ -92,7 +92,7 @@ pub(super) struct Catalog {
     /// The files of bases that have no [`PARTS`], and files that were being written.
     pub leftovers: Vec<String>,
     pub extent: Extent,
-    /// For this long after the newest moment, a running writer may have left the head as it is.
+    /// A running writer may not update the head for up to this long after the newest moment.
     pub silence_s: Option<u8>,
 }
 
@@ -116,9 +116,9 @@ fn moment(index: u64, time_us: u64) -> Moment {
 }
 
 impl Catalog {
-    /// Returns `None` if the place has no backup.
+    /// Reads the catalog. Returns `None` if the store has no backup.
     pub(super) fn read(store: &Store) -> anyhow::Result<Option<Self>> {
-        // The head comes first, so that the listing has everything that it promises.
+        // Read the head before listing the files, so that the listing includes every file that the head covers.
         let head = Head::read(store)?.and_then(Result::ok);
         let files = store.list()?;
         let cluster_of = |key: &str| key.split_once('/')?.0.parse::<ClusterId>().ok();
@@ -141,7 +141,7 @@ impl Catalog {
         Ok(Some(catalog))
     }
 
-    /// Like [`Self::read`], for a place that must have a backup.
+    /// Like [`Self::read`], but fails if the store has no backup.
     pub(super) fn existing(store: &Store) -> anyhow::Result<Self> {
         Self::read(store)?.with_context(|| format!("{store} has no backup of `wiber backup --follow`"))
     }
@@ -203,7 +203,8 @@ impl Catalog {
         self.bases.keys().next_back().copied()
     }
 
-    /// Returns the keys of the base's files, with [`PARTS`] first: it should not outlast the parts.
+    /// Removes a base from the catalog, and returns the keys of its files. [`PARTS`] comes first, so that it is deleted
+    /// before the parts.
     pub(super) fn remove_base(&mut self, base: Moment) -> Vec<String> {
         self.bases
             .remove(&base)
@@ -244,7 +245,8 @@ impl Catalog {
         }))
     }
 
-    /// Returns the keys and sizes of `count` files of a base and the pieces behind it, sorted, without the first `skipped`.
+    /// Returns `(key, size)` for the files of `base` and the pieces after it, sorted by key. Skips the first `skipped`
+    /// files, and returns at most `count`.
     pub(super) fn needed(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
         let files = self.bases.get(&base).cloned().unwrap_or_default();
         let pieces = self.chain(base.index).skip(skipped.saturating_sub(files.len()));
@@ -257,7 +259,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the time of the last moment, if `us` is so little later that the writer of an idle cluster would not have noted it.
+    /// Returns the time of the backup's last moment, if `us` is at most `silence_s` later. The writer of an idle cluster may
+    /// not have recorded such a recent time yet.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -265,7 +268,7 @@ impl Catalog {
             .then_some(end_us)
     }
 
-    /// Returns the pieces that continue the log behind `index`, up to the first gap.
+    /// Returns the pieces that continue the log after `index`, up to the first gap.
     pub(super) fn chain(&self, mut index: u64) -> impl Iterator<Item = Listed> {
         let pieces = self.pieces.iter().copied();
         let steps = pieces.map_while(move |piece| {
@@ -276,10 +279,10 @@ impl Catalog {
         steps.flatten()
     }
 
-    /// Returns the last moment that a base and the pieces behind it can restore.
+    /// Returns the last moment that can be restored from `base` and the pieces after it.
     pub(super) fn reach(&self, base: Moment) -> Moment {
         let last = self.chain(base.index).last().map_or(base, |piece| piece.end);
-        // An idle cluster has been at its last entry for a while.
+        // If the cluster was idle, the head has a later time for the same last entry.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
@@ -311,11 +314,11 @@ impl Catalog {
             .max()
     }
 
-    /// Returns the bases and the pieces that no moment from `since_us` on needs.
+    /// Returns the bases and the pieces that are not needed to restore any moment from `since_us` on.
     pub(super) fn outdated(&self, since_us: i64) -> (Vec<Moment>, Vec<Listed>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // A range that has ended in a gap is kept only as long as its end.
+        // If a range ends at a gap, and its last moment is before `since_us`, keep the next base instead.
         if let Some(end) = kept
             .map(|base| self.reach(base))
             .filter(|end| end.time_us < since_us)

@@ -1,8 +1,9 @@
-//! Keeps a second writer and a second cluster out of a place.
+//! Prevents two writers or two clusters from using the same backup store.
 //!
-//! The head names its writer, who writes it again at every beat. A new writer takes over only after the head has stood
-//! still, and a writer that finds another name in the head ends. Each cluster has its own folder, so files cannot mix even
-//! if two writers overlap until the next beat. The pieces of two writers have the same entries, and a restore takes either.
+//! The *head* file names the current writer, which rewrites the file at every *beat* (heartbeat). A new writer takes over
+//! only after the head has stopped changing. A writer stops if it finds another writer's name in the head. Each cluster has
+//! its own folder, so files cannot mix even if two writers overlap until the next beat. The pieces of two writers contain
+//! the same entries, so a restore can use those of either writer.
 
 use std::{
     fs, process,
@@ -23,13 +24,15 @@ use super::{
 };
 use crate::output::warn;
 
-/// A beat takes three requests, so a bucket gets 8,640 a day.
+/// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
 const BUCKET_BEAT: Duration = Duration::from_secs(30);
 const FOLDER_BEAT: Duration = Duration::from_secs(2);
-/// A writer whose head has not changed for this long has ended. Older writers beat in a bucket as often as in a folder.
+/// A writer counts as stopped if its head in a bucket has not changed for this long. Older writers use the same beat
+/// interval for a bucket as for a folder.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
-/// After this time, a writer that began at the same moment has written the head, too.
+/// How long a new writer waits to detect a competitor. Within this time, a writer that started at the same moment has
+/// written the head, too.
 const SETTLING: Duration = Duration::from_millis(300);
 
 /// This writer must end, because it would mix two backups.
@@ -37,7 +40,8 @@ const SETTLING: Duration = Duration::from_millis(300);
 #[error("{0}")]
 pub(super) struct WouldMixBackups(pub String);
 
-/// The place has the backup of another cluster. That ends a new writer. A running one waits, and writes nothing meanwhile.
+/// The store holds the backup of another cluster. A writer that is just starting exits. A running writer waits, and writes
+/// nothing meanwhile.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{place} has the backup of the cluster {found}, and the nodes are in the cluster {own}, which is not backed up there; a restored cluster is a new one, too: start `wiber backup --follow` in another place, or move the old backup away"
@@ -48,10 +52,10 @@ pub(super) struct OccupiedByOtherCluster {
     own: ClusterId,
 }
 
-/// The place or the cluster is not as this writer has left it, so the place must be claimed again.
+/// The store or the cluster has changed unexpectedly, so this writer must claim the store again.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Changed {
-    /// The place was emptied, or another writer has come and gone.
+    /// The store was emptied, or another writer has used it in the meantime.
     #[error("{0} has changed; looking at it again")]
     Head(String),
     #[error("{fault}; taking a new base")]
@@ -88,7 +92,7 @@ impl Writer {
         }
     }
 
-    /// Returns whether the process is known to have ended, or is this one.
+    /// Returns whether this writer's process is known to have ended, or is the current process (`own`).
     fn has_ended(&self, own: &Self) -> bool {
         let pid = self.pid.try_into().ok().and_then(Pid::from_raw);
         let is_gone = || pid.is_some_and(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH));
@@ -104,7 +108,7 @@ impl Writer {
     }
 }
 
-/// Fails unless the place is still this writer's.
+/// Fails unless this writer still holds the claim on the store.
 pub(super) fn check(store: &Store) -> anyhow::Result<()> {
     match Head::read(store)?.map(|head| head.map(|head| head.writer)) {
         None | Some(Ok(None)) => bail!(Changed::Head(store.to_string())),
@@ -143,7 +147,7 @@ fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
 }
 
 impl WriterClaim {
-    /// Makes this process the writer of a place, and returns what the place has.
+    /// Makes this process the writer of `store`. Returns the claim and the catalog of the stored files.
     pub(super) fn take(store: &Store, cluster_id: ClusterId) -> anyhow::Result<(Self, Catalog)> {
         let old = Head::read(store)?.and_then(Result::ok);
         let refuse_other = |found: Option<ClusterId>| match found.filter(|found| *found != cluster_id) {

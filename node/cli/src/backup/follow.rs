@@ -1,5 +1,6 @@
-//! `wiber backup --follow`: one thread stores the new log entries every two seconds. Others take bases and delete old files
-//! (`bases.rs`), check the place (`watch.rs`, `scrubber.rs`) and report to the nodes. Everything that a restart needs is in the place.
+//! `wiber backup --follow`: one thread stores the new log entries every two seconds. Other threads take bases and delete old
+//! files (`bases.rs`), check the stored files (`watch.rs`, `scrubber.rs`) and report to the nodes. The store holds all the
+//! state that a restart needs.
 
 use std::{
     sync::{
@@ -35,10 +36,10 @@ use crate::{
 };
 
 const ROUND: Duration = Duration::from_secs(2);
-/// After a signal, the last entries may take this long.
+/// How long storing the last entries may take after a signal.
 const LAST_ROUND: Duration = Duration::from_secs(5);
-/// An idle cluster with timers writes its clock into the log, up to once a second. A restored cluster fires the same timers without
-/// these entries, so they get a request of their own only this often.
+/// An idle cluster with timers writes ticks (entries that only advance its clock) up to once a second. A restored cluster
+/// fires the same timers without these entries. So a piece that contains only ticks is stored at most once per this period.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
 
 /// What the threads of one claim share.
@@ -184,7 +185,7 @@ impl Follower<'_> {
         })
     }
 
-    /// Sleeps, but not beyond the end of the claim. Returns false after that.
+    /// Sleeps for `time`, or until the claim ends. Returns false if the claim has ended.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         while !self.has_ended.load(Relaxed) && Instant::now() < until {
@@ -217,8 +218,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Stores the next entries from the node with this number, or else from the next one that has them. Returns whether there
-    /// may be more.
+    /// Fetches and stores the next entries. Asks the node at index `node` first, and then the others. Returns whether there
+    /// may be more entries.
     fn store_piece(&self, node: &mut usize, with_ticks: bool) -> anyhow::Result<bool> {
         let Some((at, checksum)) = self.progress.lock().position else {
             return Ok(false);
@@ -272,7 +273,7 @@ impl Follower<'_> {
 
     /// Tells the nodes how far the backup is, so that they keep the later entries for it.
     pub(super) fn report(&self) {
-        // An older report must not arrive last.
+        // Send one report at a time, so that an older report cannot arrive after a newer one.
         let _turn = self.reporting.lock();
         let event = {
             let progress = self.progress.lock();
@@ -288,7 +289,7 @@ impl Follower<'_> {
         );
     }
 
-    /// Reports until the claim ends, also while the place fails.
+    /// Keeps reporting to the nodes until the claim ends, even while requests to the store fail.
     fn keep_reporting(&self) {
         self.report();
         while self.pause(ROUND / 2) {

@@ -1,4 +1,4 @@
-//! What a backup asks of the nodes, and tells them.
+//! The requests and reports that a backup sends to the nodes.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ struct Refusal {
 }
 
 pub(super) enum Fetched {
-    /// With its encoded form.
+    /// The decoded piece and its encoded bytes.
     Piece(Piece, Bytes),
     /// The nodes no longer have the next entry.
     Deleted,
@@ -151,12 +151,13 @@ pub(super) async fn cluster_id(nodes: &[NodeSpec]) -> anyhow::Result<ClusterId> 
     if let Some(id) = cluster_of(nodes).await.and_then(|id| id.parse().ok()) {
         return Ok(id);
     }
-    // This request has the reason.
+    // Request a backup only to get the nodes' error message.
     Download::begin(nodes).await?;
     bail!("the nodes do not agree on their cluster")
 }
 
-/// Fetches the entries behind `after`. Asks the node with the number `first`, and then the others; leaves the number of the one that answered.
+/// Fetches the entries that follow `after`. Asks the node at index `first`, and then the others. Sets `first` to the index
+/// of the node that answered.
 pub(super) async fn piece(
     nodes: &[NodeSpec],
     first: &mut usize,
@@ -204,7 +205,7 @@ pub(super) async fn piece(
     }
 }
 
-/// Tells every node about a backup. Returns why each one that did not take it failed.
+/// Reports `event` to every node. Returns an error text for each node that did not accept the report.
 pub(super) async fn tell(nodes: &[NodeSpec], cluster_id: ClusterId, event: BackupEvent) -> Vec<String> {
     let news = serde_json::json!(BackupNews { cluster_id, event }).to_string();
     let ask = |node| {

@@ -1,4 +1,5 @@
-//! How far a continuous backup has come: where it goes on, what a restore would reach, and whether a base is due.
+//! Tracks the progress of a continuous backup: where it continues, how far a restore would get, and whether a new base is
+//! due.
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use super::{
 };
 use crate::output::warn;
 
-/// A restore reads the pieces behind one base. So there is a new base after this time, and when the pieces are larger than
-/// both the base and [`FEW_BYTES`].
+/// A restore must read all pieces after its base. To limit that work, a new base is taken after this time, or when the
+/// pieces are larger than both the base and [`FEW_BYTES`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const FEW_BYTES: u64 = 256 << 20;
-/// Further pieces whose upload has failed are found at the next start, if they exist.
+/// Maximum number of remembered pieces whose upload has failed. If further such pieces exist in the store, the next start
+/// finds them.
 const MAX_DOUBTFUL: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
@@ -24,24 +26,27 @@ pub(super) fn micros(time: Duration) -> i64 {
 
 pub(super) struct Progress {
     pub catalog: Catalog,
-    /// The last entry that is stored, or will be in the base that is being taken, and its checksum. `None` until a base has begun.
+    /// `(last backed-up entry, its checksum)`. The entry is either stored already, or part of the base that is being taken.
+    /// `None` until a base has begun.
     pub position: Option<(Moment, Option<u32>)>,
-    /// The entry from which the pieces have no gap. A base that ends with it or later makes them restorable.
+    /// The log index from which the pieces have no gap. They can be restored once a base ends at or after this index.
     pub unbroken_from: u64,
     /// The last entry of the newest base that this writer has begun.
     pub base_index: u64,
-    /// Set while a lost file calls for a new base. It has the files of the broken bases, which are deleted after that.
+    /// Set while a new base is needed because a file was lost. Lists the files of the broken bases, which are deleted once
+    /// the new base is stored.
     pub mending: Option<Vec<String>>,
-    /// Set while the place cannot be checked: the time that the backup had reached by then.
+    /// Set while the store cannot be checked. Holds the time that the backup had reached when the checks began to fail.
     unchecked_from_us: Option<i64>,
-    /// The same, while a needed file cannot be read.
+    /// Like `unchecked_from_us`, but set while a needed file cannot be read.
     unread_from_us: Option<i64>,
-    /// Pieces whose upload or deletion has failed. The place may have them anyway, so they are deleted with the others of their time.
+    /// Pieces whose upload or deletion has failed. They may exist in the store, so they are deleted together with the other
+    /// pieces of the same age.
     doubtful: Vec<Listed>,
 }
 
-/// Deletes the piece `bad_key` and the damaged pieces at the end, so that their entries are fetched again if the cluster still has
-/// them. Returns those that cannot be deleted.
+/// Deletes the piece `bad_key` and the damaged pieces at the end of the backup, so that their entries are fetched again if
+/// the cluster still has them. Returns the pieces that cannot be deleted.
 fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<Listed> {
     let damaged_end = |catalog: &Catalog| {
         let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
@@ -62,7 +67,7 @@ fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<Stri
 }
 
 impl Progress {
-    /// Finds the entry behind which the backup goes on. If a file is bad, the backup begins with a new base. `bad_key` is
+    /// Finds the entry after which the backup continues. If a file is bad, the backup begins with a new base. `bad_key` is
     /// the key of a file that is known to be missing or damaged.
     pub(super) fn resume(store: &Store, mut catalog: Catalog, bad_key: Option<String>) -> Self {
         let has_lost_files = bad_key.is_some();
@@ -80,7 +85,7 @@ impl Progress {
             match fault {
                 Ok(_) if has_lost_files => {}
                 Ok(fault) => warn(&format!("{fault}; taking a new base")),
-                // The base may be whole, so it stays.
+                // The base could not be checked. Keep it, because it may be intact.
                 Err(error) => {
                     warn(&format!("{error:#}; taking a new base"));
                     break;
@@ -97,7 +102,8 @@ impl Progress {
         if mending.is_none() && range.is_none() && catalog.extent.newest.is_some() {
             warn(&format!("{store} has lost its bases; taking a new base"));
         }
-        // A restore stumbles over a damaged piece that stays, so only a new base leads past it.
+        // A restore would fail at a damaged piece that could not be deleted. In that case, the backup must continue with a
+        // new base.
         let position = range.filter(|_| undeleted.is_empty()).and_then(|range| {
             let last = range.last;
             let checksum = match catalog.pieces.iter().rfind(|piece| piece.end.index == last.index) {
@@ -121,7 +127,7 @@ impl Progress {
         }
     }
 
-    /// Returns the position, if a base and the pieces lead there.
+    /// Returns the current position, if it can be restored from a base and the pieces after that base.
     pub(super) fn restorable(&self) -> Option<Moment> {
         let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
         (base.index >= self.unbroken_from).then_some(at)
@@ -131,7 +137,7 @@ impl Progress {
         self.position.is_some_and(|(at, _)| at.index >= self.base_index)
     }
 
-    /// Notes the position for the next head.
+    /// Stores the restorable position in the catalog, for the next write of the head.
     pub(super) fn extend(&mut self) {
         self.catalog.extent.newest = self.restorable().or(self.catalog.extent.newest);
     }
@@ -183,10 +189,12 @@ impl Progress {
             && (is_old || later.map(|piece| piece.bytes).sum::<u64>() > FEW_BYTES.max(files.values().sum()))
     }
 
-    /// Removes the files that no kept moment needs from the catalog, and returns their keys in the order of deletion.
+    /// Removes from the catalog the files that are not needed to restore any moment within `keep`. Returns their keys in the
+    /// order in which to delete them.
     pub(super) fn take_outdated(&mut self, keep: Duration) -> Vec<String> {
         let mut keys = std::mem::take(&mut self.catalog.leftovers);
-        // The newest moment counts as now. So nothing expires while the backup fails, or because of a wrong clock here.
+        // Measure ages from the newest backed-up moment, not from the current time. So nothing expires while the backup
+        // fails, or because this machine's clock is wrong.
         let Some(newest) = self.restorable().filter(|_| self.doubted_from_us().is_none()) else {
             return keys;
         };

@@ -1,4 +1,5 @@
-//! Deletes the files that no kept moment needs. A file that cannot be deleted, such as a locked one, holds up nothing else.
+//! Deletes the backup files that are no longer needed. A file that cannot be deleted, such as a locked one, does not block
+//! other work.
 
 use std::{
     collections::VecDeque,
@@ -7,11 +8,11 @@ use std::{
 
 use super::{PAUSE, store::Store, troubles::Troubles};
 
-/// A base that is due waits this long for deletions.
+/// The maximum duration of one turn of deletions. A base that is due waits until the turn ends.
 const TURN: Duration = Duration::from_secs(2);
-/// The pause between the attempts at refused files grows to this time.
+/// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// Further refused files are found again at the next start.
+/// Maximum number of remembered files whose deletion was refused. Further such files are found again at the next start.
 const MAX_REFUSED: usize = 500_000;
 
 pub(super) struct Pruner {

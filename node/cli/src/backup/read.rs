@@ -1,4 +1,5 @@
-//! Reads a backup up to a moment: a file, or a base and the pieces behind it. Restoring and verifying share this.
+//! Reads a backup up to a given moment, either from a single file or from a base and the pieces after it. Used for both
+//! restoring and verifying.
 
 use std::{
     collections::VecDeque,
@@ -20,10 +21,10 @@ use super::{
     time_text,
 };
 
-/// This many pieces are fetched at the same time, or fewer with this size.
+/// Limits for the pieces that are fetched at the same time: their number, and their total size.
 const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
-/// So many bytes of entries without a time wait for one that has a time.
+/// Maximum total size of the entries without a timestamp that are buffered until an entry with a timestamp follows.
 const MAX_UNDATED_BYTES: usize = 64 << 20;
 
 /// Where a restore ends.
@@ -35,7 +36,7 @@ pub(crate) enum Until {
     BeforeEntry(u64),
 }
 
-/// Reads the parts that a function returns.
+/// A reader that concatenates the parts which a function returns.
 pub(super) struct Concatenated<F>(pub F, pub Bytes);
 
 impl<F: FnMut() -> anyhow::Result<Option<Bytes>>> Read for Concatenated<F> {
@@ -125,7 +126,7 @@ pub(super) fn read_pieces(
     rounds.flatten()
 }
 
-/// Returns the entries of a piece behind the entry `last`, if the piece has the same history.
+/// Returns the entries of `piece` that follow the entry `last`, or `None` if the piece belongs to a different log history.
 pub(super) fn continuation(piece: Piece, last: Option<&Entry>) -> Option<Vec<Entry>> {
     let Some(last) = last else {
         return Some(piece.entries);
@@ -148,11 +149,11 @@ pub(crate) struct Entries<'a, R> {
     base: Reader<R>,
     is_in_base: bool,
     pieces: Box<dyn Iterator<Item = (Listed, anyhow::Result<Piece>)> + 'a>,
-    /// The rest of the current piece, and the time of the piece or the base.
+    /// The unread entries of the current piece. `time_us` is the time of the current piece or base.
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
     until: Until,
-    /// The entries that were read and not returned yet, and the last one that was read.
+    /// The entries that were read and not returned yet. `last` is the most recently read entry.
     ahead: VecDeque<Entry>,
     last: Option<Entry>,
     /// The first of the entries that were returned although their time is not known yet.
@@ -160,7 +161,7 @@ pub(crate) struct Entries<'a, R> {
     has_ended: bool,
 }
 
-/// A base cannot be read. An earlier one may do.
+/// A base cannot be read. A restore from an earlier base may still work.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub(crate) struct BadBase(pub anyhow::Error);
@@ -253,8 +254,8 @@ impl<R: Read> Entries<'_, R> {
         }
     }
 
-    /// Returns the next entry if it is known to be no later than `us`. One without a time, such as a deletion by retention,
-    /// needs a later entry or the end of its piece for that.
+    /// Returns the next entry if its time is known to be at most `us`. Some entries have no time, such as a deletion by
+    /// retention. For them, the time of a later entry or of the piece's end is used as an upper bound.
     fn read_until(&mut self, us: i64) -> anyhow::Result<Option<Entry>> {
         let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
         while !is_ready {
@@ -349,7 +350,7 @@ impl Catalog {
             .filter(|base| reaches(self.reach(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // A base has the log from its cut on.
+            // The next later base may work too, because a base contains all log entries from its cut on.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {
@@ -384,7 +385,7 @@ impl Catalog {
         }
     }
 
-    /// Names the entries that are missing behind `index`.
+    /// Describes the entries that are missing after `index`.
     pub(super) fn missing_behind(&self, index: u64) -> String {
         let starts = self.pieces.iter().map(|piece| piece.first.saturating_sub(1));
         let next = starts

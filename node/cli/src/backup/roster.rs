@@ -1,6 +1,8 @@
-//! The nodes that a continuous backup asks. They follow the configuration file and the members of the cluster.
+//! The list of nodes that a continuous backup asks. The list follows changes of the configuration file and of the cluster's
+//! membership.
 //!
-//! As in the client library, a learned address is used only after its node has named the backup's cluster.
+//! As in the client library, a learned address is used only after the node there has reported the id of the backup's
+//! cluster.
 
 use std::time::{Duration, Instant};
 
@@ -67,12 +69,13 @@ impl Roster {
         self.used.lock().clone()
     }
 
-    /// Names the cluster whose members are learned.
+    /// Sets the id of the cluster whose members this roster discovers.
     pub(super) fn set_cluster(&self, id: ClusterId) {
         *self.cluster_id.lock() = Some(id);
     }
 
-    /// Keeps the nodes current. Returns only if they keep refusing this process, which a restart with other settings can mend.
+    /// Keeps the list of nodes up to date. Returns only if the nodes keep denying access to this process. A restart with
+    /// other settings can fix that.
     pub(super) async fn follow(&self) -> anyhow::Error {
         let mut known = FollowState {
             given: self.nodes(),
@@ -122,7 +125,8 @@ impl Roster {
             known.learned.retain(|node| has(&members, node));
             known.members = members;
         }
-        // The address of a former member would cost each request a timeout, and outvote a restored cluster.
+        // Drop configured nodes that are not in service. The address of a former member would add a timeout to each request,
+        // and could outvote the nodes of a restored cluster.
         let given = asked.iter().zip(&answers).filter(|(node, answer)| {
             has(&known.given, node)
                 && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
@@ -133,7 +137,8 @@ impl Roster {
     }
 }
 
-/// Asks a node for its cluster and the members. A writer need not reach the client port, but that port has the newer addresses.
+/// Asks a node for its cluster id and the members. The client port reports more recent addresses, but a backup must also
+/// work without access to that port.
 async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> {
     let (_, body) = admin::fetch(node, admin::get("/status"), TIMEOUT).await?;
     if let Ok(Some(line)) = timeout(TIMEOUT, ask_client_port(node)).await {

@@ -1,5 +1,5 @@
-//! A prefix in a bucket of an S3 server. It needs only GET, PUT, DELETE and listing, so any such server will do. Each of these
-//! can be repeated, so every request is retried in one place.
+//! Stores backup files under a prefix in an S3 bucket. Only GET, PUT, DELETE and listing are used, so any S3 server works.
+//! All four are safe to repeat, so one function retries every request.
 
 mod http;
 mod keys;
@@ -34,18 +34,18 @@ use self::{
 use super::troubles::PermanentError;
 use crate::{output::warn, outside};
 
-/// A signature also covers this much difference between the clocks.
+/// How long a signature is valid. This time also allows for clock skew between this machine and the server.
 const SIGNED_FOR: Duration = Duration::from_mins(15);
-/// Some servers refuse to write a key more often.
+/// The minimum time between two writes of the same key. Some servers refuse more frequent writes.
 pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
-/// A restore of hours should outlast a restart of the server.
+/// How long a request is retried. A restore that takes hours should survive a restart of the server.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// For a caller that tries again by itself, and for a server that has never answered.
+/// Replaces `PATIENCE` if the caller retries by itself, or if the server has never answered.
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
 const DOUBLED_SLASH: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 
 pub(crate) struct Bucket {
-    /// As the user wrote it.
+    /// The bucket and the prefix, as the user wrote them.
     pub(super) name: String,
     /// How long a request is retried.
     pub(super) patience: Duration,
@@ -72,7 +72,7 @@ fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
     let style = variable(&["AWS_S3_ADDRESSING_STYLE"]).or(profile.get("s3.addressing_style"));
     let style = match style.as_deref().unwrap_or("auto") {
         "path" => UrlStyle::Path,
-        // A certificate's wildcard covers no dot.
+        // A bucket name with a dot needs the path style, because a certificate's wildcard does not match dots.
         "auto" if endpoint.is_some() || name.contains('.') => UrlStyle::Path,
         "auto" | "virtual" => UrlStyle::VirtualHost,
         other => {
@@ -103,13 +103,14 @@ impl Bucket {
             !(place.contains('@') && name.contains([':', '@'])),
             "expected s3://bucket/prefix without a login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         );
-        // A URL resolves these and a listing does not, so the files would not be found again.
+        // Reject `.` and `..`. A URL resolves them but a listing does not, so the files would not be found again.
         ensure!(
             !place.split('/').any(|part| matches!(part, "." | "..")),
             "expected s3://bucket/prefix without `.` or `..` between its slashes"
         );
         let keys = Keys::find()?;
-        // A file that nobody has named must not lead the environment's keys to another server.
+        // If the credentials come from the environment, read a profile only if the user has selected one. Otherwise a
+        // default file could direct these credentials to another server.
         let profile = match (&keys, variable(&["AWS_PROFILE", "AWS_CONFIG_FILE"])) {
             (Keys::Environment(_), None) => Profile::default(),
             _ => Profile::read()?,
@@ -167,7 +168,7 @@ impl Bucket {
 
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let (files, _) = self.pages(None)?;
-        // Some servers keep a doubled slash, and a backup that is there already must stay usable.
+        // Some servers keep a doubled slash in keys. An existing backup under such a prefix must stay usable.
         if files.is_empty() && self.has_doubled_slash() {
             bail!(PermanentError(DOUBLED_SLASH.to_owned()));
         }
@@ -234,7 +235,8 @@ impl Bucket {
         }
     }
 
-    /// Signs and sends a request until it succeeds or the patience ends. Returns `None` if the key does not exist.
+    /// Signs and sends a request, with retries until it succeeds or `patience` has passed. Returns `None` if the key does
+    /// not exist.
     fn request(
         &self,
         method: &Method,
@@ -257,7 +259,7 @@ impl Bucket {
                     match cause {
                         Cause::Missing => return succeed(None),
                         Cause::Passing => {}
-                        // The next credentials may arrive in their file a little late.
+                        // Renewed credentials may be written to their file a little late.
                         Cause::Credentials if has_worked && matches!(self.keys, Keys::Profile(_)) => {
                             self.keys.replace(&keys);
                         }

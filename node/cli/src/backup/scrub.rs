@@ -1,9 +1,11 @@
-//! Finds changed bytes in the files that the newest moment needs.
+//! Detects corruption in the files that are needed to restore the newest moment.
 //!
-//! A busy cluster writes more files than that pace covers, so the times in the listing choose the next one. A file that
-//! something has overwritten has a new time, which is also unusually long after the time in its name.
+//! A busy cluster writes files faster than `scrubber.rs` reads them, so the modification times in the listing decide which
+//! file is read next. An overwritten file has a new modification time, which is also unusually long after the time in the
+//! file's name.
 //!
-//! While a file cannot be read, the reported age rises. A new base leads past that file. The file stays, because it may be whole.
+//! While a file cannot be read, the reported age of the backup rises. After a new base, that file is no longer needed. It is
+//! not deleted, because it may be intact.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 
@@ -15,7 +17,7 @@ use super::{
     store::Store,
 };
 
-/// The greatest is read next.
+/// How urgently a file must be checked. The file with the highest urgency is read next.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Read(Reverse<Instant>),
@@ -23,15 +25,15 @@ enum Urgency {
     Unread {
         late_us: i64,
     },
-    /// Its time in the listing has changed.
+    /// The file's modification time in the listing has changed.
     Rewritten,
 }
 
-/// The listed files of one base and of the pieces behind it.
+/// The listed files of one base and of the pieces after it.
 #[derive(Default)]
 pub(super) struct Scrub {
     pub base: Moment,
-    /// The listed time of each key. The next base empties this, so it has at most a day's files.
+    /// `(listed time, urgency)` for each key. Each new base clears this map, so it holds at most one day's files.
     files: BTreeMap<String, (i64, Urgency)>,
     pub found: Option<Changed>,
 }
@@ -62,13 +64,14 @@ impl Scrub {
     }
 }
 
-/// Looks only at the checksum, because a piece that this version cannot decode may be whole.
+/// Checks only the checksum, because a piece may be intact even if this version cannot decode it.
 pub(super) fn is_whole_piece(file: &[u8]) -> bool {
     file.split_last_chunk()
         .is_some_and(|(content, checksum)| crc32c::crc32c(content) == u32::from_le_bytes(*checksum))
 }
 
-/// A damaged file will be deleted, so one bad transfer must not decide this. A missing file is not damaged.
+/// Returns whether a file is damaged. A single bad download is not enough proof, because a damaged file will be deleted. A
+/// missing file does not count as damaged.
 pub(super) fn is_damaged(
     store: &Store,
     key: &str,

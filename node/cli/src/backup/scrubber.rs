@@ -11,15 +11,15 @@ use super::{
 };
 use crate::output::warn;
 
-/// The time between two reads, and the bytes a second. A bucket gets 720 requests a day, for about 1 GB.
+/// `(time between two reads, bytes per second)`. At this pace, a bucket gets 720 requests a day, which read about 1 GB.
 const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
 
 const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
 
 const TURN: Duration = Duration::from_secs(1);
 
-/// A new base is taken after this many failed reads of one file. Each further time needs three times as many, so that a place that
-/// lets no base be read does not fill up with them.
+/// A new base is taken after this many failed reads of one file. The threshold triples each time, so that a store from which
+/// no base can be read does not fill up with bases.
 const FAILED_READS: u32 = 3;
 
 /// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS`].
@@ -82,7 +82,7 @@ impl Follower<'_> {
                 if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > CALM {
                     patience = FAILED_READS;
                 }
-                // A new base does not help if the whole place fails.
+                // Count the failure only if the head is readable, because a new base does not help if the whole store fails.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
                     warn(&format!("{store}/{key} cannot be read; taking a new base"));

@@ -1,4 +1,5 @@
-//! The place of a continuous backup: a folder or a bucket, with files that are written whole or not at all. All calls block.
+//! The store of a continuous backup, also called its *place*: a folder or a bucket. Files are written atomically. All calls
+//! block.
 
 use std::{
     fmt,
@@ -20,9 +21,9 @@ use super::{
 };
 use crate::exit::usage;
 
-/// The ending of a file in a folder while it is written.
+/// The extension that a file in a folder has while it is being written.
 pub(super) const PARTIAL: &str = "partial";
-/// A folder on another machine may fail for a moment.
+/// Reads are retried, because a network folder may fail for a moment.
 const READ_ATTEMPTS: u32 = 5;
 
 pub(crate) enum Store {
@@ -83,7 +84,7 @@ impl Store {
             Self::Folder(root) => {
                 let path = root.join(key);
                 let deleted = unless_missing(fs::remove_file(&path)).map(drop);
-                // A base's folder can go only with its last file.
+                // Ignore the error: removing a base's folder succeeds only once its last file is deleted.
                 drop(
                     path.parent()
                         .filter(|_| key.contains("/base/"))
@@ -96,7 +97,7 @@ impl Store {
         deleted.with_context(|| format!("cannot delete {self}/{key}"))
     }
 
-    /// Returns the key and the size of the files, in any order. It may leave out those that belong to no cluster.
+    /// Returns `(key, size)` for each file, in any order. Files that belong to no cluster may be left out.
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let mut all = Vec::new();
         let listed = match self {
@@ -176,7 +177,7 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .mode(0o600)
         .open(&partial);
     let written = written.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
-    // On a full disk, the rest would take the room of the next attempt.
+    // Remove the partial file after a failure. On a full disk, it would take the space that the next attempt needs.
     written
         .and_then(|()| fs::rename(&partial, path))
         .inspect_err(|_| drop(fs::remove_file(&partial)))?;

@@ -2,12 +2,12 @@
 
 use crate::output::warn;
 
-/// An error that will not pass by itself, such as a wrong password.
+/// An error that retrying cannot fix, such as a wrong password.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct PermanentError(pub(super) String);
 
-/// Says each trouble once, and its end.
+/// Reports a recurring error only once, and reports when it has ended.
 #[derive(Default)]
 pub(super) struct Troubles(Option<String>);
 
@@ -17,7 +17,7 @@ impl Troubles {
     }
 
     pub(super) fn note(&mut self, result: &anyhow::Result<()>, recovered: &str) {
-        // The names of files differ from one attempt to the next.
+        // Compare only the root cause, because the file names in the full error differ between attempts.
         let cause = result.as_ref().err().map(|error| error.root_cause().to_string());
         match result {
             Err(error) if cause != self.0 => warn(&format!("{error:#}; trying again")),

@@ -1,7 +1,9 @@
-//! Checks that the place still has what the newest moment needs, and keeps the claim on it.
+//! Checks that the store still has all files needed to restore the newest moment, and renews this writer's claim on the
+//! store.
 //!
-//! Files vanish by a bucket's expiry rule or by mistake. So each beat compares the names and sizes in one page of the listing
-//! with the newest base and the pieces behind it. Every other page is the first, because the oldest files expire first.
+//! Files can be deleted by a bucket's expiry rule or by mistake. So each beat compares the names and sizes in one page of
+//! the listing with the newest base and the pieces after it. Every second check uses the first page, because the oldest
+//! files expire first.
 
 use std::time::{Duration, Instant};
 
@@ -19,11 +21,11 @@ const PAGE_FILES: usize = 1_000;
 /// After a failed beat, the next one must come before another writer takes over.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Says at which of the needed files the next check begins.
+/// The position in the list of needed files at which the next check begins.
 #[derive(Default)]
 struct Cursor {
     next: usize,
-    /// Where the check after the first page goes on.
+    /// The position at which to resume after the first page has been checked again.
     reached: usize,
 }
 
@@ -106,12 +108,13 @@ impl Follower<'_> {
             return Ok(());
         };
         let store = self.store;
-        // A server that encrypts or compresses may list another size than it sends.
+        // Download the file to check its size. A server that encrypts or compresses may list a size that differs from the
+        // content's size.
         let file = listed.map(|_| store.get(key)).transpose()?.flatten();
         let fault = match file.map(|file| file.len() as u64) {
             None => "is missing".to_owned(),
             Some(found) if found == *bytes => return Ok(()),
-            // A restore would stumble over the file.
+            // Delete the file, because a restore would fail on it.
             Some(found) => match store.delete(key) {
                 Ok(()) => format!("had {found} bytes instead of {bytes}, and was deleted"),
                 Err(error) => format!("has {found} bytes instead of {bytes} ({error:#})"),

@@ -21,7 +21,7 @@ pub(super) struct Authority<'a> {
 }
 
 impl<'a> Authority<'a> {
-    /// Writes the CA's certificate, and its key unless there is one.
+    /// Writes the CA's certificate. Also writes a new key if the CA has none yet.
     pub(super) fn create(dir: &'a TlsDir) -> anyhow::Result<()> {
         if !dir.ca_key().exists() {
             Draft::write(&dir.ca_key(), &KeyPair::generate()?.serialize_pem(), SECRET)?.commit()?;

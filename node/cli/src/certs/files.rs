@@ -12,7 +12,7 @@ use anyhow::Context as _;
 pub(super) const SECRET: u32 = 0o600;
 pub(super) const PUBLIC: u32 = 0o644;
 
-/// A complete file under a temporary name. Dropping it deletes it.
+/// A complete file under a temporary name. Dropping this value deletes the file.
 pub(super) struct Draft {
     pub(super) path: PathBuf,
     target: PathBuf,

@@ -54,7 +54,7 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
                 options.push(word);
             }
             Kind::Options(None) => options.push(word),
-            // `--paused` needs no value, so the next option or `--` is none.
+            // The value of an option such as `--paused` is optional. Do not take the next option or `--` as that value.
             Kind::Options(Some(option))
                 if option.get_num_args().is_some_and(|count| count.min_values() == 0)
                     && words
@@ -109,7 +109,7 @@ fn move_command_first(root: &Command, words: &mut [OsString]) {
     }
 }
 
-/// Puts the action of `wiber jobs` before the options, and returns it. Without an action, it is `list`.
+/// Moves the action of `wiber jobs` before the options, and returns the action. The default action is `list`.
 fn move_action_first<'a>(jobs: &'a Command, words: &mut Vec<OsString>) -> Option<&'a Command> {
     let mut at = 2;
     loop {

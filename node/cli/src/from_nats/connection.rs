@@ -18,12 +18,13 @@ use crate::outside::{self, Socket};
 
 /// The server must answer within this time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
-/// A server that sends no greeting within this time is taken to wait for TLS.
+/// If a server sends no greeting within this time, assume that it expects a TLS handshake first.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const MAX_LINE_BYTES: u64 = 1 << 20;
-/// `nats-server` drops a client for which more is waiting.
+/// `nats-server` disconnects a client if more than this many bytes wait to be sent to it.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// The messages that wait to be taken. The requests limit their size. Beyond this number, the socket is not read.
+/// Maximum number of received messages in the queue. While the queue is full, the socket is not read. The requests limit the
+/// size of these messages.
 const QUEUED: usize = 16_384;
 
 /// A failure after which a new connection may get further.
@@ -50,7 +51,7 @@ pub(super) struct Received {
 
 type Writer = Arc<Mutex<WriteHalf<Box<dyn Socket>>>>;
 
-/// It subscribes to all subjects below `inbox`.
+/// A connection to a NATS server, subscribed to all subjects below `inbox`.
 pub(super) struct Connection {
     pub info: Info,
     inbox: String,
@@ -76,7 +77,7 @@ async fn line(input: impl AsyncBufRead + Unpin) -> anyhow::Result<String> {
 }
 
 async fn greeting(socket: &mut dyn Socket) -> anyhow::Result<Info> {
-    // Nothing follows the greeting before the client has answered.
+    // Buffering loses no data here, because the server sends nothing after its greeting until the client answers.
     let line = line(BufReader::new(socket)).await?;
     let info = line
         .strip_prefix("INFO ")
@@ -233,7 +234,7 @@ async fn receive(input: &mut (impl AsyncBufRead + Unpin), writer: &Writer) -> an
                 write(writer, b"PONG\r\n").await?;
                 continue;
             }
-            // The server goes on after a refusal, and `Source` can do without some requests.
+            // The server keeps the connection open after a refusal, and some requests of `Source` are optional.
             ["-ERR", ..] if line.contains("Permissions Violation") => {
                 return Ok(Received {
                     subject: String::new(),

@@ -29,7 +29,7 @@ impl Login {
         let parse = |text: &String| {
             let scheme = if text.contains("://") { "" } else { "nats://" };
             let url = Url::parse(&format!("{scheme}{text}")).ok();
-            // The text may contain a password.
+            // Do not quote the URL in the error, because it may contain a password.
             url.filter(|url| matches!(url.scheme(), "nats" | "tls") && url.has_host())
                 .ok_or_else(|| {
                     usage("--from needs a URL such as nats://10.0.0.1:4222 or tls://nats.example.org")

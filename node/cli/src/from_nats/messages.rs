@@ -1,7 +1,7 @@
 //! Reads a range of a stream's messages from the source.
 //!
-//! A temporary consumer is the fast way. But in a work queue, or with retention by interest, it could delete messages. There,
-//! and wherever the source refuses one, the messages are requested one by one.
+//! A temporary consumer is the fastest way to read. But in a work queue, or with interest retention, a consumer could delete
+//! messages. For such streams, and if the source refuses to create a consumer, the messages are requested one by one.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,7 +19,8 @@ use super::{
 
 const PULLED_MESSAGES: usize = 8_192;
 const PULLED_BYTES: u64 = 4 << 20;
-/// A pull that is filled to the byte ends without a word.
+/// A pull counts as ended after this much silence. The server sends no final status if the messages fill the pull's byte
+/// limit exactly.
 const PULL_SILENCE: Duration = Duration::from_secs(3);
 /// The answers to the open requests must stay below the 64 MiB at which the source drops a client.
 const ASKED_BYTES: u64 = 36 << 20;
@@ -122,7 +123,7 @@ impl Messages {
             .ask::<Value>(&format!("CONSUMER.DELETE.{}.{name}", self.stream), Value::Null)
             .await
         {
-            // It ends by itself.
+            // Ignore a refusal, because the temporary consumer expires by itself.
             Err(error) if error.is::<Refused>() => Ok(()),
             deleted => deleted.map(drop),
         }
@@ -174,7 +175,7 @@ impl Messages {
         })
     }
 
-    /// Asks for the first message from each of the next sequences on.
+    /// Sends one request for each of the next `window` sequences. Each asks for the first message at or after its sequence.
     async fn get(&mut self, source: &mut Source) -> anyhow::Result<Vec<Message>> {
         let sequences = self.next..(self.next + self.window).min(self.last + 1);
         let requests: Vec<_> = sequences

@@ -1,7 +1,7 @@
-//! One pass over one stream: afterwards the copy is what the source was at the start of the pass.
+//! One pass over one stream. Afterwards, the copy matches the source as it was at the start of the pass.
 //!
-//! The order matters. The consumers are read before the stream, so that they are behind no message that the copy lacks.
-//! Deletions come before new messages, so that the stream's limits discard nothing in the copy.
+//! The order matters. The consumers are read before the stream, so that no consumer's position is past a message that the
+//! copy lacks. Deletions come before new messages, so that the stream's limits discard nothing in the copy.
 
 use std::{
     fmt,
@@ -22,12 +22,13 @@ use super::{
 };
 use crate::{output::warn, progress::Progress};
 
-/// With more deleted messages, their list would be too large an answer. Then the stored ones are read instead.
+/// Maximum number of deleted messages that the source is asked to list. A longer list would not fit into an answer, so the
+/// stored messages are read instead.
 const MAX_LISTED_GAPS: u64 = 2_000_000;
 const RANGES_AT_ONCE: usize = 65_536;
 /// The source may delete an expired message this much later than Wiber.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
-/// Without a terminal, a line says this often how far the pass is.
+/// How often a progress line is printed if there is no terminal.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Done {
@@ -43,7 +44,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Returns whether the source's clients have done something since.
+    /// Returns whether the source's clients have changed anything since the start of the pass.
     pub(super) async fn has_changed(&self, source: &mut Source) -> anyhow::Result<bool> {
         let (then, name) = (&self.stream, self.stream.name());
         let now = source.stream(name, false).await?;
@@ -166,8 +167,8 @@ async fn begin(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::
     Ok((stream, copy))
 }
 
-/// Deletes the messages of the copy that the source no longer has. Returns the source, the number of its messages up to the
-/// copy's last sequence, and the copy.
+/// Deletes from the copy the messages that the source no longer has. Returns the source's state, the number of source
+/// messages up to the copy's last sequence, and the copy's state.
 async fn delete(
     source: &mut Source,
     target: &Target<'_>,
@@ -217,7 +218,7 @@ async fn delete(
     Ok((stream, last + 1 - deleted, copy))
 }
 
-/// Copies the messages behind the sequence `after`. Returns their number.
+/// Copies the messages that follow the sequence `after`. Returns how many were copied.
 async fn append(
     source: &mut Source,
     target: &Target<'_>,
@@ -281,7 +282,7 @@ async fn append(
     result.map(|_| copied)
 }
 
-/// Splits items into the lists of single requests. A large item has a list of its own.
+/// Splits `items` into batches, one for each request. A large item gets a batch of its own.
 fn requests<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut lists, mut bytes): (Vec<Vec<T>>, _) = (Vec::new(), 0);
     for item in items {
@@ -318,7 +319,8 @@ fn place(consumer: &Consumer, state: Option<&ConsumerState>) -> SourceConsumer {
         for (&offset, pending) in state.pending.iter().take(MAX_UNACKNOWLEDGED + 1) {
             let again = state.redelivered.get(&offset).copied().unwrap_or(0);
             let began_ns = u128::try_from(pending.timestamp).unwrap_or(0);
-            // The message's worker has stopped. So it waits only for a backoff, or for a delay that the worker has asked for.
+            // The message's worker has stopped. So the message waits only for a backoff, or for a delay that the worker has
+            // asked for.
             let wait = backoff
                 .iter()
                 .take(usize::try_from(again + 1).unwrap_or(usize::MAX))

@@ -1,5 +1,6 @@
-//! Learns which messages of a consumer are unacknowledged. The API has only their number, but from `nats-server` 2.15 on, a
-//! stream's snapshot begins with its consumers. In a cluster, it leaves these messages out.
+//! Finds out which messages of a consumer are unacknowledged. The API reports only their number. But from `nats-server` 2.15
+//! on, a stream's snapshot begins with the states of its consumers. In a NATS cluster, the snapshot omits the unacknowledged
+//! messages.
 //!
 //! A snapshot is an archive (`server/archive` of `nats-server`), compressed as an S2 stream (`klauspost/compress`).
 
@@ -17,7 +18,7 @@ use super::{
 };
 
 const MAGIC: &[u8] = b"NATSARC1";
-/// A larger start of a snapshot is not read.
+/// Maximum number of bytes that are read from the start of a snapshot.
 const MAX_BYTES: usize = 256 << 20;
 
 #[derive(Deserialize)]
@@ -41,7 +42,7 @@ pub(super) struct Pending {
 
 type States = BTreeMap<String, ConsumerState>;
 
-/// Returns the states by the consumers' names. It is empty if the source does not tell them.
+/// Returns each consumer's state, keyed by name. The map is empty if the source does not provide the states.
 pub(super) async fn consumer_states(source: &mut Source, stream: &str) -> anyhow::Result<States> {
     let version: Vec<u32> = source
         .connection
@@ -68,7 +69,8 @@ pub(super) async fn consumer_states(source: &mut Source, stream: &str) -> anyhow
                 source.connection.acknowledge(&received.reply).await?;
             }
             compressed.extend_from_slice(&received.body);
-            // Without the states, the import only delivers some messages twice, and says so.
+            // A failure here is not fatal. Without the states, some messages are delivered twice, and the import warns about
+            // that.
             let read = unpack(&mut compressed, &mut archive.bytes).and_then(|()| archive.read());
             if read.is_err() || received.body.is_empty() {
                 break;
@@ -152,7 +154,7 @@ fn unpack(compressed: &mut Vec<u8>, out: &mut Vec<u8>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Decodes a block of Snappy, in which S2 gives a copy with the distance 0 the previous distance.
+/// Decodes a Snappy block with the S2 extension: a copy with the distance 0 reuses the previous distance.
 fn decode_block(mut block: &[u8], out: &mut Vec<u8>) -> anyhow::Result<()> {
     fn number(block: &mut &[u8], bytes: usize) -> anyhow::Result<usize> {
         Ok(usize::try_from(block.try_get_uint_le(bytes)?)?)

@@ -76,7 +76,7 @@ pub(super) struct Consumer {
 
 pub(super) struct Consumers {
     pub durable: Vec<Consumer>,
-    /// The number of others that wait for acknowledgements.
+    /// The names of the temporary consumers that expect acknowledgements.
     pub temporary: Vec<String>,
 }
 
@@ -153,7 +153,7 @@ impl Source {
         while answers.len() < replies.len() {
             let silent = || Transient(format!("the source does not answer {call}"));
             let answer = self.connection.next(TIMEOUT).await?.ok_or_else(silent)?;
-            // Others belong to requests that are over.
+            // Ignore other answers, because they belong to requests that have ended.
             if answer.subject.is_empty() || replies.contains(&answer.subject) {
                 answers.push(answer);
             }
@@ -189,7 +189,8 @@ impl Source {
         }
     }
 
-    /// Returns the streams to copy: all, or those `wanted`. A bucket or an object store can have its own name there.
+    /// Returns the names of the streams to copy. An empty `wanted` means all streams. In `wanted`, a bucket or an object
+    /// store may be named without its prefix `KV_` or `OBJ_`.
     pub(super) async fn stream_names(&mut self, wanted: Vec<String>) -> anyhow::Result<Vec<String>> {
         let all: Vec<String> = self.list("STREAM.NAMES", "streams").await?;
         anyhow::ensure!(!all.is_empty(), "this account of the source has no streams");
@@ -210,7 +211,7 @@ impl Source {
 
     fn drop_settings(&self, config: &mut Value) {
         if let Some(fields) = config.as_object_mut() {
-            // A mirror's direct reads go with the mirror.
+            // Dropping the setting `mirror` also drops `mirror_direct`.
             let is_dropped = |key: &str| {
                 self.dropped
                     .iter()

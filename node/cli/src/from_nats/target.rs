@@ -26,7 +26,7 @@ pub(super) struct Target<'a> {
     own: OwnCluster,
     /// The node that has done the last step.
     current: Cell<Option<usize>>,
-    /// The log index in the last answer. The first step only asks, and needs none.
+    /// The log index in the last answer. The first step changes nothing, so it needs no index.
     applied_index: Cell<Option<u64>>,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) async fn step(&self, stream: &Stream, step: Step) -> anyhow::Result<Answer> {
-        // The first request should not wait for a cluster that is not there.
+        // Do not retry the first request for long, because the cluster may not be running at all.
         let patience = if self.current.get().is_some() {
             PATIENCE
         } else {
@@ -55,7 +55,7 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        // `PATIENCE` and `PAUSE` keep the lost names below the limit of one revocation.
+        // `PATIENCE` and `PAUSE` limit the number of attempts, so all names in `lost` fit into one revocation.
         let (mut attempt, mut lost) = (0, Vec::new());
         loop {
             attempt += 1;
@@ -88,7 +88,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Returns a request that revokes the `lost` attempts, and adds its own name to them.
+    /// Returns a request that revokes the attempts in `lost`. Also adds the new attempt's name to `lost`.
     fn attempt(&self, body: Bytes, lost: &mut Vec<String>) -> anyhow::Result<admin::AdminRequest> {
         let mut request = admin::post_bytes("/import", body);
         let headers = request.headers_mut();

@@ -25,7 +25,7 @@ use crate::{
     topic,
 };
 
-/// The table shows this many of the last characters of an error, where a traceback has the cause.
+/// The table shows this many characters from the end of an error, because a traceback ends with its cause.
 const SHOWN_ERROR_CHARS: usize = 80;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -170,7 +170,7 @@ impl Consumer {
         }
     }
 
-    /// Names a missing group, because the user may have left it out.
+    /// Adds the group's name to the error for an unknown group, because the user may have omitted the name.
     pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
         let Self { topic, group, .. } = self;
         match error {

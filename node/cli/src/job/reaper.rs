@@ -21,7 +21,7 @@ kill -s KILL -- $all"#;
 
 pub(super) struct Reaper(Option<ChildStdin>);
 
-/// Dropping this kills a job with all that it has started, unless the job has ended by itself.
+/// A guard that kills a job and all its child processes when it is dropped, unless the job has ended by itself.
 pub(super) struct Running<'a> {
     reaper: &'a Reaper,
     group: Option<Pid>,
@@ -60,7 +60,8 @@ impl Reaper {
 impl Running<'_> {
     fn tell(&self, change: &str) {
         if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
-            // A supervisor that stops the worker may have ended the shell. It ends the jobs, too.
+            // Ignore a write error. A supervisor that stops the worker may have killed the shell, and then kills the jobs,
+            // too.
             drop(pipe.write_all(format!("{change} {}\n", group.as_raw_nonzero()).as_bytes()));
         }
     }

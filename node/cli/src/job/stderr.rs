@@ -2,7 +2,7 @@
 
 use wiber_protocol::job::{MAX_JOB_ERROR_BYTES, kept_error};
 
-/// The rest of the room is for the mark at the cut.
+/// The number of bytes kept at each end of stderr. Some room is left for the truncation marker in between.
 const HALF_BYTES: usize = MAX_JOB_ERROR_BYTES / 2 - 32;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Stderr {
                 String::from_utf8_lossy(end).trim_start_matches('\u{fffd}'),
             )
         };
-        // Bytes that are no text have grown.
+        // Apply the size limit again, because replacing invalid UTF-8 makes the text longer.
         kept_error(text.trim_ascii())
     }
 }

@@ -1,11 +1,12 @@
-//! The words of `wiber jobs` for steps, sleep, progress and children.
+//! Formats steps, sleep, progress and children for the output of `wiber jobs`.
 
 use wiber_client::{ChildCounts, JobProgress, JobRecord, JobStep, ParentJob, StepKind, StepState};
 
 use crate::{format::zoned_time, units};
 
 pub(super) fn progress(progress: &JobProgress) -> String {
-    // Only a job that has reported 1 is at 100%. The small term makes up for fractions such as 0.29, which a float lacks.
+    // Round down, so that only a job that has reported 1 shows 100%. Adding `1e-9` corrects for fractions such as 0.29,
+    // which a float cannot represent exactly.
     let percent = format!("{}%", (progress.fraction * 100.0 + 1e-9).floor());
     progress
         .text
@@ -25,7 +26,7 @@ pub(super) fn parent(
     format!("{id} in {queue}, at position {position} of its join {join}")
 }
 
-/// Says what a job waits for that sleeps in this step.
+/// Describes what a job is waiting for while it sleeps in `step`.
 pub(super) fn awaited(step: &JobStep) -> String {
     match step.children {
         Some(counts) => format!(

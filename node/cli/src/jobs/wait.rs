@@ -20,7 +20,7 @@ use crate::{
     topic,
 };
 
-/// So many waits are open at once. The others begin as these end.
+/// Maximum number of concurrent waits. Each further wait begins when an earlier one ends.
 const OPEN_WAITS: usize = 64;
 const NO_TIMEOUT: Duration = Duration::from_hours(24 * 365 * 10);
 

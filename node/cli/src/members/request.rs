@@ -23,13 +23,13 @@ use crate::{
 
 /// Timeout for the answer to a change. It is longer than the nodes need for any change.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
-/// During a change, the command asks this often how far it is.
+/// How often the command asks for the progress of a change.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// A node that does not say how far the change is for this time has failed.
+/// A node counts as failed if it does not report the progress of the change for this long.
 const SILENCE: Duration = Duration::from_secs(5);
 /// The command gives up if for this time no node answers, or there is no majority.
 const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
-/// The command gives up if a node that the configuration does not name has not asked to join for this time.
+/// How long the command waits for a new node to ask to join, if that node is not in the configuration.
 const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -41,8 +41,8 @@ struct Detail {
     unchanged: bool,
 }
 
-/// Since when a change has been held up without a break. A new leader has heard from no member yet, so for a moment it
-/// reports a lost majority.
+/// The time since which a change has been continuously blocked. Brief blocks are normal: a new leader has heard from no
+/// member yet, so it reports a lost majority for a moment.
 #[derive(Default)]
 struct Holdup(Option<Instant>);
 
@@ -122,7 +122,7 @@ pub(super) async fn change(
     let (mut reported, mut holdup) = (None, Holdup::default());
     loop {
         let (mut reasons, mut no_majority) = (Vec::new(), None);
-        // Whether a node has denied access, and whether a node that has not may still do the change.
+        // `is_denied`: some node has denied access. `may_pass`: another node may still carry out the change.
         let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
             let answer = ask(node, &own, &request, hint).await?;
@@ -138,7 +138,7 @@ pub(super) async fn change(
                 }
                 Answer::Lost(reason) => {
                     request.again = true;
-                    // The node failed while the change was going on, so the others get the whole time again.
+                    // The node failed during the change, so restart the timeout for the other nodes.
                     (failing_since, holdup) = (Instant::now(), Holdup::default());
                     reason
                 }
@@ -151,7 +151,7 @@ pub(super) async fn change(
         if failing >= NO_MAJORITY_TIMEOUT || (is_denied && !may_pass) {
             bail!(reason);
         }
-        // A new leader is usually elected sooner.
+        // Report only a lasting problem, because a new leader is usually elected quickly.
         if holdup.lasts(true, Instant::now()) && reported.as_ref() != Some(&reason) {
             warn(&format!("waiting: {reason}"));
             reported = Some(reason);

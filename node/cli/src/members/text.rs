@@ -88,7 +88,8 @@ pub(super) fn done(change: &Change) -> String {
     }
 }
 
-/// Knows the new member and how to start it, for the time in which the cluster waits for it.
+/// Describes the new member and how to start it. Used for the hints that are printed while the cluster waits for that
+/// member.
 #[derive(Debug)]
 pub(super) struct StartHint {
     /// The name of the new member.
@@ -120,7 +121,7 @@ impl StartHint {
         }
     }
 
-    /// Returns what the cluster waits for. `None` if that is nothing that takes long.
+    /// Describes what the cluster is waiting for. Returns `None` if it waits for nothing that takes long.
     pub(super) fn progress(&self, members: &Members) -> Option<String> {
         let id = &self.id;
         if self.awaits_start(members) {
@@ -137,7 +138,7 @@ impl StartHint {
         line.is_none_or(|line| !line.member.voter && line.alive == Some(false))
     }
 
-    /// Returns what the cluster waits for if the new member runs, with this status.
+    /// Describes what the cluster is waiting for when the new member is already running. `status` is that member's status.
     pub(super) fn runs(&self, status: &NodeStatus) -> String {
         let id = &self.id;
         match (&status.formation, status.warnings.last()) {
@@ -150,7 +151,8 @@ impl StartHint {
         }
     }
 
-    /// Returns why the new member probably does not exist, if it does not ask to join. `None` if it is configured.
+    /// Returns the explanation for a new member that does not ask to join and probably does not exist. Returns `None` if the
+    /// member is in the configuration.
     pub(super) fn unknown(&self) -> Option<String> {
         let (id, config) = (&self.id, self.lacking.as_ref()?);
         Some(format!(

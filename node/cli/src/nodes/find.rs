@@ -49,14 +49,16 @@ pub(super) fn find() -> anyhow::Result<Source> {
     // A deleted current folder is inside no cluster's folder.
     let here = env::current_dir().unwrap_or_default();
     let running = running::list();
-    // A `wiber up` in this very folder may use another file than the usual one.
+    // Prefer a `wiber up` that runs in the current folder, because it may use a configuration file other than the default
+    // one.
     if let Some(path) = config_in_current_folder().filter(|_| running.iter().all(|up| up.folder != here)) {
         return Ok(Source::File(path));
     }
     of_this_machine(&running, &here, Path::new(SYSTEM_CONFIG))
 }
 
-/// Chooses the `wiber up` whose folder is the nearest around `here`, else the only one, else the system's cluster.
+/// Chooses a cluster on this machine. Prefers the `wiber up` in the nearest folder that contains `here`, then the only
+/// running `wiber up`, then the system's cluster.
 fn of_this_machine(running: &[RunningCluster], here: &Path, system: &Path) -> anyhow::Result<Source> {
     let nearest = here
         .ancestors()

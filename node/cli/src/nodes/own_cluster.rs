@@ -1,5 +1,5 @@
-//! Keeps the commands that do not use the client library away from nodes of another cluster. The rule is that of
-//! [`Census`].
+//! Prevents commands that bypass the client library from using nodes of another cluster. [`Census`] decides which cluster is
+//! the right one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::runtime;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for the answers of the other nodes, as long as they can change the result.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// No more of an answer to `NODES` is read.
+/// Maximum number of bytes that are read from an answer to `NODES`.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
 /// Why a command cannot use a node.
@@ -65,8 +65,8 @@ impl OwnCluster {
         }
     }
 
-    /// Returns why the command must not use `node`. A node that is down or in no cluster passes, so that the request
-    /// itself reports that.
+    /// Returns an error if the command must not use `node`. A node that is down or in no cluster passes this check, so that
+    /// the request itself reports the problem.
     pub(crate) async fn check(&self, node: &NodeSpec) -> Result<(), NodeError> {
         if self.nodes.len() == 1 {
             return Ok(());
@@ -112,7 +112,8 @@ impl OwnCluster {
     }
 }
 
-/// Returns the cluster to which `nodes` lead. `None` if none answers or they disagree, which the command's requests report.
+/// Returns the id of the cluster that `nodes` belong to. Returns `None` if no node answers or the nodes disagree. The
+/// command's own requests then report the problem.
 pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
     let ask = |node: NodeSpec| async { (timeout(ANSWER_TIMEOUT, ask(&node)).await, node) };
     let mut answers: JoinSet<_> = nodes.iter().cloned().map(ask).collect();

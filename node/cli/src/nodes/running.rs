@@ -53,7 +53,7 @@ impl RunningCluster {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        // A file that stays has no lock, so readers ignore it.
+        // Ignore an error. A leftover file has no lock, so readers ignore it.
         let _ = fs::remove_file(&self.path);
     }
 }

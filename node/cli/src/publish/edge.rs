@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The first and the last line. An export that is not whole lacks the last one. Those of the releases have neither.
+/// The first or the last line of an export. An incomplete export lacks the last line. Exports from earlier releases have
+/// neither line.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "export", rename_all = "lowercase")]
 pub(super) enum Edge {

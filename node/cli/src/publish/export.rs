@@ -35,7 +35,8 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
-/// The export of a topic that replaces keys gives up after this many times its records, or of [`CHASED_RECORDS`].
+/// In a topic that replaces keys, the export also follows new writes. It gives up after `CHASED_ROUNDS` times the topic's
+/// record count, where the count is taken to be at least [`CHASED_RECORDS`].
 const CHASED_ROUNDS: u64 = 4;
 const CHASED_RECORDS: u64 = 100_000;
 
@@ -80,7 +81,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     print_lines(&[Edge::End { records }])
 }
 
-/// Says what an import would run again: each record becomes a new job.
+/// Warns about the jobs that an import would run again, because each imported record becomes a new job.
 fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
     const ENDED: &str = "done, dead or cancelled";
     let ended = match queues
@@ -158,7 +159,8 @@ async fn export_topic(
             page.high_watermark >= end.unwrap_or(0),
             "{name} was replaced during the export"
         );
-        // A key that is replaced meanwhile moves behind the first end.
+        // If the topic replaces keys, keep extending `end`. A key that is replaced during the export moves past the original
+        // end.
         (next, end) = (
             page.next_offset,
             end.filter(|_| !replaces).or(Some(page.high_watermark)),

@@ -1,7 +1,7 @@
-//! `wiber import`: stores the lines of `wiber export`, each once.
+//! `wiber import`: stores each line of `wiber export` exactly once.
 //!
-//! Each atomic batch also sets a *mark* for each of its topics, which says how far the import has come there.
-//! Message ids would not do: the cluster forgets them, and still knows them after a purge.
+//! Each atomic batch also sets a *mark* for each of its topics, which records the import's progress in that topic. Message
+//! ids cannot serve this purpose: the cluster forgets them after a while, but does not forget them when the topic is purged.
 
 mod mark;
 
@@ -39,7 +39,8 @@ use crate::{
 
 /// An atomic batch has up to 1,000 messages, and the next line can add a record and two marks.
 const BATCH_MESSAGES: usize = 998;
-/// The description of a topic that lacks its limits. A repeated import recognises it by this.
+/// The description that a topic has until the import sets its limits. A repeated import recognises an unfinished topic by
+/// this text.
 const UNFINISHED: &str = "`wiber import` has not finished this topic, so it has no limits yet";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -72,7 +73,7 @@ struct SettingsLine {
 struct Import {
     id: String,
     parts: BTreeMap<String, Part>,
-    /// The number of records that were read, and of those that an earlier import has stored.
+    /// `read` counts the records that were read. `skipped` counts how many of them an earlier import had already stored.
     read: u64,
     skipped: u64,
     /// The records that are not sent yet, with their line numbers and their topics.
@@ -83,7 +84,7 @@ struct Import {
     is_open: bool,
     /// The number of records before the last start or end of an export.
     read_before: u64,
-    /// The topics that get these settings when their records are stored.
+    /// `(topic, settings to apply once its records are stored)`.
     unfinished: Vec<(String, TopicChanges)>,
 }
 
@@ -274,8 +275,8 @@ impl Import {
     }
 }
 
-/// Creates a topic. One that refuses records at its limits gets these last, and they are returned: it may have more records
-/// than it would take.
+/// Creates a topic. If the topic refuses records at its limits, it is created without limits, because the export may have
+/// more records than the limits allow. The limits are then returned, for the caller to set after the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {

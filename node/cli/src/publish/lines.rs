@@ -59,7 +59,7 @@ impl Lines {
         }
     }
 
-    /// Allows lines with the largest message in JSON, where a byte can take six.
+    /// Raises the line limit to fit the largest message as JSON, where escaping can turn one byte into six.
     pub(super) fn of_json(self) -> Self {
         Self {
             plain: PlainText::of_json(),

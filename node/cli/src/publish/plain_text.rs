@@ -27,7 +27,8 @@ pub(super) struct PlainText {
 }
 
 impl PlainText {
-    /// Only in a file can CR alone end a line. A program writes CR to redraw a line, for example a progress bar.
+    /// A lone CR can end a line only if `is_file` is true. In a pipe, programs write CR to redraw a line, for example a
+    /// progress bar.
     pub(super) fn new(is_file: bool) -> Self {
         Self {
             cr_ends_lines: (!is_file).then_some(false),
@@ -66,7 +67,7 @@ impl PlainText {
                 .decoder
                 .insert(Decoder::detect(&start))
                 .decode(&start, is_last);
-            // Two bytes of another encoding become a character from U+2000 up.
+            // Text in another encoding that is misread as UTF-16 yields characters from U+2000 up.
             let decoded = String::from_utf8_lossy(&text);
             if !self.is_json
                 && text != start

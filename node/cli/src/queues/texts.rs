@@ -28,7 +28,7 @@ pub(super) fn notes(queue: &Queue) -> String {
     differences(queue) + &early.unwrap_or_default()
 }
 
-/// Returns a line for each setting that is not as the code of a program has declared it.
+/// Returns a line for each setting that differs from the value declared in application code.
 pub(super) fn differences(queue: &Queue) -> String {
     let line = |Difference {
                     setting, code, now, ..

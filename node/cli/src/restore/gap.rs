@@ -1,7 +1,7 @@
 //! Measures the *gap*: the time from the last reading of a backup's replicated clock until now.
 //!
-//! The clock moves only with log entries, so the gap can begin long before the backup's moment. The newest record that has a date
-//! says which date belongs to which reading.
+//! The clock moves only with log entries, so the gap can begin long before the backup's moment. The newest record with a
+//! timestamp is used to convert the replicated clock to wall time.
 
 use chrono::Utc;
 use wiber_protocol::{
@@ -17,13 +17,14 @@ use crate::backup::AnyBackup;
 
 #[derive(Default)]
 pub(super) struct Gap {
-    /// The backup's last entry so far, and its log format there.
+    /// The last entry read from the backup so far. The next field is the log format at that entry.
     pub last: Option<LogId>,
     pub format: u32,
     clock_ms: u64,
-    /// The date minus the replicated clock.
+    /// The wall time minus the replicated clock.
     lead_ms: Option<i64>,
-    /// The last term with a date from a synchronised node. Within it, other nodes' dates are ignored.
+    /// The last term that has a timestamp from a synchronised node. Within that term, timestamps from unsynchronised nodes
+    /// are ignored.
     sure_term: Option<u64>,
 }
 
@@ -79,7 +80,7 @@ impl Gap {
         })
     }
 
-    /// Returns the entry that counts the gap, if the log's format has one.
+    /// Returns the log entry that accounts for the gap, or `None` if the log's format does not support such an entry.
     pub(super) fn entry(&self) -> Option<Entry> {
         let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;
         let (log_id, payload) = (

@@ -1,4 +1,5 @@
-//! Keeps a restore of topics from taking a moment after their deletion, and from deleting what its backup lacks.
+//! Guards a restore of topics against two mistakes: restoring a moment after the topic was deleted, and deleting data that
+//! the backup does not contain.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,7 +11,7 @@ use wiber_state::{Address, Change, Export, State};
 use super::spool::Spool;
 use crate::{backup::time_text, output::warn, topic};
 
-/// The log entry and the time of the last deletion that has cost each wanted topic some records.
+/// For each requested topic, `(log index, time)` of the last deletion that removed records from it.
 #[derive(Default)]
 pub(super) struct Deletions(BTreeMap<Arc<str>, (u64, i64)>);
 
@@ -34,7 +35,8 @@ impl Deletions {
         }
     }
 
-    /// Workers declare a deleted queue again, so a moment after the deletion has a queue of that name, too.
+    /// Fails or warns if the topic `name` was deleted before the restored moment. Checking that the topic exists is not
+    /// enough, because workers declare a deleted queue again.
     pub(super) fn check(&self, state: &State, name: &str, replaces: bool) -> anyhow::Result<()> {
         let (topic, has_delayed) = (state.topics.existing(name), state.delayed.count_in(name) > 0);
         if let Some(&(index, time_us)) = self.0.get(name) {
@@ -57,7 +59,8 @@ impl Deletions {
     }
 }
 
-/// Deleting a queue leaves its dead letters and results. Lets the restore replace those topics whose newest record is in the backup.
+/// Deleting a queue leaves its dead-letter and result topics behind. This function lets the restore replace such a topic if
+/// the topic's newest record is in the backup.
 pub(super) async fn compare_leftovers(
     nodes: &[NodeSpec],
     export: &mut Export,

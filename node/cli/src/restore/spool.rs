@@ -1,7 +1,8 @@
-//! Keeps the records that a restore may need in a temporary file, because a backup is read only once and can exceed the memory.
+//! Keeps the records that a restore may need in a temporary file, because a backup is read only once and may not fit into
+//! memory.
 //!
-//! The file consists of *blocks*: a few records of one topic from one log entry. Only at the end is it known which records are live.
-//! Then each block with such a record gets a place in an index.
+//! The file consists of *blocks*: a few records of one topic from one log entry. Which records are live is known only after
+//! the whole backup is read. Each block with a live record is then added to an index.
 
 use std::{
     collections::BTreeMap,
@@ -110,7 +111,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Returns the live records of a block, unless cleaning has copied them to a later entry, and the position of the next block.
+    /// Reads a block, and returns `(live records, position of the next block)`. Leaves out the records that cleaning has
+    /// copied to a later entry.
     fn read(&self, position: u64, state: &State) -> anyhow::Result<(Vec<Copied>, u64)> {
         let (file, mut head, start) = (self.file.get_ref(), [0; HEAD_BYTES], position + HEAD_BYTES as u64);
         file.read_exact_at(&mut head, position)?;

@@ -65,7 +65,7 @@ impl Target {
         Ok(())
     }
 
-    /// Commits one record at once, in place of what is unsent.
+    /// Discards the unsent batches, and commits `record` at once.
     pub(super) fn commit(&mut self, record: Record) -> anyhow::Result<Standing> {
         self.unsent.batches = vec![
             Batch {
@@ -103,7 +103,7 @@ impl Target {
 
 impl Nodes {
     async fn ask(&mut self, body: Bytes) -> anyhow::Result<Standing> {
-        // The first request should not wait for a cluster that is not there.
+        // Do not retry the first request for long, because the cluster may not be running at all.
         let until = Instant::now()
             + if self.current.is_some() {
                 PATIENCE

@@ -128,7 +128,8 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a restore up, unless its last request has taken effect after all. Says what is left of the topic.
+/// Aborts a restore, and tells the user what is left of the topic. Returns true if the restore's last request has taken
+/// effect after all.
 fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -> bool {
     let name = abort.topic.clone();
     match target.commit(abort) {
@@ -184,7 +185,8 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
     Ok((state, spool, gap, deletions))
 }
 
-/// Which dead letters and results belong to the `topics` is known only at the end of the backup.
+/// Returns whether the restore may need `record`. The answer is not exact, because only the end of the backup shows which
+/// dead letters and results belong to `topics`.
 fn may_be_needed(record: &Record, topics: &[String]) -> bool {
     let owner = match Command::of(record) {
         _ if *record.topic != *NOTES_TOPIC => &record.topic,
@@ -250,7 +252,7 @@ fn report(export: &Export) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Rights go by name, so those for the old name of a topic do not cover its new one.
+/// Rights are granted by topic name, so the rights for a topic's old name do not apply to its new name.
 fn rights(export: &Export, olds: &[String], news: &[String]) -> anyhow::Result<String> {
     let mut text = String::new();
     for (old, new) in olds.iter().zip(news).filter(|(old, new)| old != new) {

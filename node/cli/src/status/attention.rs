@@ -1,4 +1,5 @@
-//! The topics and groups that need a person, as the page names them, and the groups that are deferred.
+//! Lists the topics and groups that need an operator's attention, in the words of the web page. Also lists the deferred
+//! groups.
 
 use std::{
     cell::{LazyCell, RefCell},
@@ -22,12 +23,13 @@ use wiber_protocol::{
 use super::{NodeRow, Report};
 use crate::{admin::ask, format::zoned_time, topic};
 
-/// The table is followed by this many items.
+/// Maximum number of items that are shown below the table.
 const SHOWN_ITEMS: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for looking up the ids of all named jobs. That needs a majority, and the status must not wait for one.
+/// Timeout for looking up the ids of all mentioned jobs. The lookup needs a majority, and the status must not hang if there
+/// is none.
 const ID_TIMEOUT: Duration = Duration::from_millis(500);
-/// `--watch` pauses for this many times as long as the leader took, and at least for a second.
+/// `--watch` pauses for this multiple of the leader's response time, and at least for a second.
 const PAUSE_FACTOR: u32 = 20;
 
 #[derive(Default)]
@@ -53,7 +55,7 @@ impl Watcher {
         self.node.replace(row.map(|row| row.address.clone()));
     }
 
-    /// Returns what was last known, and notes whom to ask next.
+    /// Returns the last known findings, and notes which node to ask next.
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
         self.aim(report);
         let mut attention = self.known.borrow().clone();
@@ -97,7 +99,8 @@ impl Watcher {
         self.deferred.replace(deferred);
     }
 
-    /// Asks once for the id of each job that a shown harm names. Without the right to read its queue, the id stays empty.
+    /// Looks up the id of each job that a displayed warning mentions, once per job. The id stays empty if the user may not
+    /// read the job's queue.
     async fn look_up_ids(&self, node: &NodeSpec, groups: &GroupList) {
         let (mut known, until) = (self.ids.take(), Instant::now() + ID_TIMEOUT);
         let client = LazyCell::new(|| topic::client(vec![node.clone()]));
@@ -149,7 +152,8 @@ pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
     shown.chain(more).collect()
 }
 
-/// Returns a line for each of the worst items, with the names under which `wiber queues dismiss` takes its harms.
+/// Returns a line for each of the worst items. Each line names the item's warnings in the form that `wiber queues dismiss`
+/// accepts.
 pub(super) fn lines(attention: &Attention) -> String {
     let shown = attention.items.iter().take(SHOWN_ITEMS).map(|item| {
         let harms = if item.harms.is_empty() {

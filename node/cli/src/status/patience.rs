@@ -7,14 +7,14 @@ use wiber_protocol::{
     status::{NodeStatus, Role},
 };
 
-/// Without a time from the user, the wait ends when no node has caught up further for this long.
+/// If the user gives no time limit, the wait ends when no node has made progress in catching up for this long.
 const WITHOUT_PROGRESS: Duration = Duration::from_mins(5);
 
 pub(super) struct WaitLimit {
     /// The time that the user has given.
     limit: Option<Duration>,
-    /// The fewest entries that each node has lacked. Only a new low is progress, so a copy that never gains ends the wait, and so
-    /// do nodes that merely keep up.
+    /// The smallest lag seen for each node, in entries. Only a new minimum counts as progress. So the wait ends if a node
+    /// copies the log without ever reducing its lag, or if the nodes merely keep up.
     lowest_lags: BTreeMap<RaftId, u64>,
     progressed: Duration,
 }

@@ -13,7 +13,8 @@ use crate::format::escaped;
 /// A node answers `/readyz` within 5 seconds, also with `network: wan`.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Returns why the voters of the report do not serve. With `asks_all`, also asks those that have no row in it.
+/// Returns why voters in `report` are not ready to serve. With `asks_all`, also asks the voters that have no row in the
+/// report.
 pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<String> {
     let voters = report.members.iter().flat_map(MemberList::voters);
     let checks = voters.map(async |voter| {

@@ -128,8 +128,8 @@ pub(super) async fn follow(
     }
 }
 
-/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total. A restart
-/// is the last of them.
+/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total. The list
+/// always ends after a restart event.
 async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
     let ended = || MemberEvent::Ended {
         reason: "the group was deleted".to_owned(),

@@ -1,9 +1,9 @@
-//! Keeps several `wiber up` from choosing the same ports or folders.
+//! Prevents several `wiber up` processes from choosing the same ports or folders.
 //!
-//! Seconds pass between the choice of a TCP port and the start of the node that opens it. So the command holds the UDP port
-//! with the same number for as long as it runs. That works between users and wherever ports are shared, and the system
-//! releases the port however the process ends. Only the holder of a claim tries the TCP port, because even a short trial
-//! can make the start of another cluster's node fail.
+//! Seconds pass between the choice of a TCP port and the start of the node that opens it. So the command *claims* the port
+//! by holding the UDP port with the same number for as long as it runs. A claim works across users and wherever ports are
+//! shared, and the system releases it however the process ends. Only the holder of the claim tests whether the TCP port is
+//! free, because even a brief test can make another cluster's node fail to start.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -29,7 +29,8 @@ impl ClaimedResources {
         true
     }
 
-    /// Creates and locks a folder. Returns false if another `wiber up` has it. Whoever writes to the folder reports other errors.
+    /// Creates and locks a folder. Returns false if another `wiber up` holds the lock. Other errors are ignored here,
+    /// because the code that writes to the folder reports them.
     pub(super) fn folder(&mut self, path: &Path) -> bool {
         let Ok(folder) = fs::create_dir_all(path).and_then(|()| File::open(path)) else {
             return true;
@@ -39,7 +40,7 @@ impl ClaimedResources {
         !is_taken
     }
 
-    /// Runs `choose`, and releases the ports that it has claimed if it fails.
+    /// Runs `choose`. If `choose` fails, releases the ports that it has claimed.
     pub(super) fn attempt<T, E>(&mut self, choose: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
         let before = self.ports.len();
         choose(self).inspect_err(|_| self.ports.truncate(before))

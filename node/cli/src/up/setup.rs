@@ -34,8 +34,8 @@ const NATS: &str =
     "# A node starts without a NATS port that another program has.\nnats: { optional: true }\n";
 const HOST: &str = "127.0.0.1";
 
-/// Returns the path of a valid configuration whose ports are free, and its optional NATS ports that another `wiber up` has.
-/// Creates the file if there is none.
+/// Returns the path of a valid configuration whose ports are free. Also returns the configuration's optional NATS ports that
+/// another `wiber up` has claimed. Creates the file if there is none.
 pub(super) fn config(
     options: &UpOptions,
     claims: &mut ClaimedResources,
@@ -100,7 +100,7 @@ pub(super) fn config(
     Ok((path, taken))
 }
 
-/// A configuration whose nodes are still as this command has written them.
+/// A configuration that this command has generated, and whose list of nodes has not been edited.
 struct Generated {
     text: String,
     /// The lines of the nodes in `text`.
@@ -136,7 +136,8 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     write().with_context(|| format!("`wiber up` needs a folder in which it can create {DEFAULT_CONFIG}"))
 }
 
-/// Returns the ports that a new cluster tries for its first node. The gaps are for the ports that follow from these.
+/// Returns the ports that a new cluster tries for its first node. The gaps between them leave room for the ports that are
+/// derived from the first port.
 fn first_ports() -> impl Iterator<Item = u16> {
     let starts = [0, 300, 600, 2_000, 2_300].map(|gap| DEFAULT_PORT + gap);
     starts
@@ -144,7 +145,8 @@ fn first_ports() -> impl Iterator<Item = u16> {
         .flat_map(|start| (start..start + 100).step_by(10))
 }
 
-/// Returns a cluster's own first port, and the next ones if the user has chosen that port.
+/// Returns the candidates for a cluster's first port: `first` itself, and also the next candidates if the user has chosen
+/// `first`.
 fn near(first: u16) -> impl Iterator<Item = u16> {
     let count = if first_ports().any(|port| port == first) {
         1
@@ -165,7 +167,8 @@ fn node_lines(first: u16, first_nats: u16) -> String {
     [0, 1, 2].map(line).concat()
 }
 
-/// Returns the lines of three nodes, at the first of `firsts` where all their ports are free.
+/// Returns the configuration lines for three nodes. Uses the first start port in `firsts` for which all ports of the nodes
+/// are free.
 fn free_nodes(
     firsts: impl IntoIterator<Item = u16>,
     claims: &mut ClaimedResources,
@@ -199,8 +202,8 @@ fn free_nodes(
     )
 }
 
-/// Claims three nodes for a temporary cluster, and returns its configuration. Linux gives ports from 61000 on to no outgoing
-/// connection, and no other cluster takes them by itself.
+/// Claims the ports of three nodes for a temporary cluster, and returns its configuration. The ports start at 61000: Linux
+/// does not assign those to outgoing connections, and no other cluster chooses them automatically.
 pub(super) fn temporary_config(claims: &mut ClaimedResources) -> anyhow::Result<(String, ConfigFile)> {
     let starts = [61_000, 61_400, 63_000, 63_400];
     let mut firsts: Vec<u16> = starts
@@ -260,7 +263,8 @@ fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
 ///
 /// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
 fn port_in_use(node: &NodeEntry, is_nats_optional: bool) -> Option<u16> {
-    // With `listen: 0.0.0.0`, the ports of another machine's node could be opened here.
+    // Skip a node whose host is not this machine. With `listen: 0.0.0.0`, the test below would otherwise open that node's
+    // ports here.
     TcpListener::bind((node.host.as_str(), 0)).ok()?;
     Ports::bind(node)
         .and_then(|mut ports| ports.bind_nats(node, None, is_nats_optional))
@@ -273,7 +277,7 @@ fn nats_block(first_nats: u16) -> impl Iterator<Item = u16> {
     (first_nats..first_nats + 3).flat_map(|port| [port, port + MONITOR_OFFSET])
 }
 
-/// Returns 4222, 4232 and so on, without those that meet the ports of nodes from `first` on.
+/// Returns 4222, 4232 and so on. Skips the candidates that would collide with the nodes' ports, which start at `first`.
 fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
     let is_own = move |port: u16| {
         [0, 100, 200, 1_000]
@@ -297,7 +301,8 @@ fn first_nats_port(first: u16, claims: &mut ClaimedResources) -> anyhow::Result<
     free.context("the NATS ports from 4222 to 4814 are in use; write a cluster.yaml with other ones")
 }
 
-/// Returns the lines that say where the nodes will take NATS clients. Another `wiber up` has the ports `taken`.
+/// Returns the output lines that list the nodes' NATS addresses. `taken` lists the ports that another `wiber up` has
+/// claimed.
 pub(super) fn nats_lines(config: &Path, data_root: &Path, taken: &[u16]) -> anyhow::Result<String> {
     let (mut addresses, mut warnings) = (Vec::new(), String::new());
     let file = read_config(config)?;

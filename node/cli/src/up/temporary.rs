@@ -40,7 +40,8 @@ const POLL: Duration = Duration::from_millis(20);
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
-/// Returns the id of the parent. `npx` puts a shell in between, which outlives it, so there the next ancestor counts, too.
+/// Returns the parent's process id. Under `npx`, also identifies the grandparent, because the parent is then a shell that
+/// outlives `npx`.
 fn parent_ids() -> (u32, Option<String>) {
     let next = || {
         let status = fs::read_to_string(format!("/proc/{}/status", parent_id())).ok()?;
@@ -90,7 +91,7 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
     let start = || {
         let lock = File::open(&folder)?;
         lock.lock()?;
-        // The lock comes first, because a folder with this file and without a lock is abandoned.
+        // Write this file only after taking the lock, because an unlocked folder that contains the file counts as abandoned.
         fs::write(folder.join(CONFIG), text)?;
         let mut command = gateway::command(
             binary,
@@ -120,7 +121,7 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
         }
     });
     let served = served.await.unwrap_or(Ok(()));
-    // An orderly stop would take a second. The gateway stops those nodes that have no lock yet.
+    // Kill the nodes, because an orderly stop would take a second. Nodes that hold no lock yet are stopped by the gateway.
     kill_nodes(&folder).await;
     let ended = child.wait().await;
     discard(&folder).await;

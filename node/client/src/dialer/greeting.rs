@@ -89,7 +89,7 @@ async fn ask(
     })
 }
 
-/// Takes the next line out of `received`, after reading as much as that needs.
+/// Reads until `received` contains a complete line. Then removes that line and returns it.
 async fn next_line(incoming: &mut Incoming, received: &mut Vec<u8>) -> Result<String, ConnectionError> {
     let mut searched = 0;
     while searched <= MAX_LINE_BYTES {

@@ -22,8 +22,8 @@ pub const DEFAULT_ACK_DEADLINE: Duration = Duration::from_secs(10);
 /// Why an acknowledgement or another change to a group failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
-    /// The group has not delivered this record, so it cannot be acknowledged. Also if the record came from a cluster
-    /// or a topic that was replaced since.
+    /// The group has not delivered this record, so it cannot be acknowledged. This error is also returned if the record's
+    /// cluster or topic has been replaced since the delivery.
     #[error("the group has not delivered offset {offset}")]
     NotDelivered {
         /// The offset of the record that was not delivered.

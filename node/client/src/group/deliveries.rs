@@ -21,7 +21,8 @@ pub(super) struct Deliveries(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// The number of restarts that the program has not been told yet. Until then, it takes outdated records.
+    /// The number of restarts that the program has not been told about yet. While this is above 0, the records that the
+    /// program takes are outdated.
     untold: usize,
     /// The ids of the records that the program has taken since the last restart. `None` before the first restart.
     taken: Option<BTreeMap<u64, String>>,

@@ -1,7 +1,8 @@
-//! Makes a node extend a worker's jobs, because a handler may block the threads that would do so (`docs/work-reference.md`).
+//! Makes the node extend the deadlines of a worker's jobs, because a handler may block the threads that would send the
+//! extensions (`docs/work-reference.md`).
 //!
-//! The node cannot tell such a handler from a frozen process. So the worker confirms the jobs that reach it, and the node gives
-//! the others to another worker.
+//! The node cannot tell a blocking handler from a frozen process. So the worker confirms the jobs that it receives, and the
+//! node gives unconfirmed jobs to another worker.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -14,7 +15,7 @@ use wiber_protocol::line::{GroupName, JobsCommand};
 use super::pause_meter::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
-/// For 5 ms after a confirmation, the node takes further jobs for confirmed.
+/// For 5 ms after a confirmation, the node treats further jobs as confirmed, too.
 const CONFIRMED_FOR: Duration = Duration::from_millis(4);
 
 /// Shared by a worker and the task of its member.
@@ -52,7 +53,7 @@ impl HoldState {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues the commands that follow the join. The refusal of an older node does no harm.
+    /// Queues the commands that follow the join. An older node refuses them, which does no harm.
     pub(super) fn begin(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
@@ -80,7 +81,7 @@ impl HoldState {
 
     /// Returns how long a job that arrives now may have waited for the member's task.
     pub(super) fn pause(&self) -> Duration {
-        // A copy beats, because the caller is another task.
+        // Call `beat` on a copy of the meter, because this call does not prove that the member's task is running.
         let mut pulse = self.times().pulse;
         pulse.beat()
     }

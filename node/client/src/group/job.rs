@@ -23,7 +23,7 @@ pub(crate) use self::waits::Waits;
 use self::waits::WantedDetails;
 use crate::{Client, DEFAULT_ACK_DEADLINE, Published, ResultError, WorkError};
 
-/// A wait whose time is over asks for the job's state for up to this long.
+/// After a wait has timed out, a last request for the job's state may take this long.
 const LAST_QUESTION_TIME: Duration = Duration::from_millis(250);
 
 /// Names one job of a queue; made by [`Client::enqueue`] or [`Client::job`].
@@ -41,7 +41,7 @@ pub struct JobHandle {
     client: Client,
     queue: String,
     job: JobRef,
-    /// Names the job below log format 5.
+    /// The job's offset, which identifies the job in log formats below 5.
     offset: Option<u64>,
     duplicate: bool,
     is_ahead: bool,
@@ -75,9 +75,11 @@ impl Client {
         handle.with_serial(stored.serial().or(stored.offset.map(serial_at)))
     }
 
-    /// Returns a clone whose members and pulls have this name and version in the records of their jobs.
+    /// Returns a clone of this client that identifies itself as `worker`. The worker's name and version appear in the
+    /// records of the jobs that the clone's members and pulls receive.
     ///
-    /// With [`WorkerInfo::knows_steps`], they also get the jobs that have [steps](crate::Step). A [`crate::Worker`] never does.
+    /// With [`WorkerInfo::knows_steps`], these members and pulls also receive jobs that have [steps](crate::Step). A
+    /// [`crate::Worker`] never receives such jobs.
     pub fn as_worker(&self, worker: WorkerInfo) -> Result<Self, LineError> {
         JobRequest::Worker(worker.clone()).check()?;
         Ok(Self {
@@ -103,7 +105,7 @@ impl JobHandle {
         self.duplicate
     }
 
-    /// Returns the number by which the handle keeps to its job when the id is used again.
+    /// Returns the job's serial number. With it, the handle still refers to the same job if another job reuses the id.
     pub fn serial(&self) -> Option<u64> {
         self.job.serial
     }
@@ -151,9 +153,10 @@ impl JobHandle {
         self.read(&JobRequest::Outline { queue, job }).await
     }
 
-    /// Runs a delayed or retrying job now, and a dead one again. It needs log format 5.
+    /// Runs a delayed or retrying job now, or runs a dead job again. Needs log format 5.
     ///
-    /// It is not repeated if a node may already have done it, because a job that has failed again would get another attempt.
+    /// The client does not resend the request if a node may already have executed it, because a job that has failed again
+    /// would get another attempt.
     pub async fn retry(&self) -> Result<Steered, WorkError> {
         self.steer(Steering::Retry).await
     }
@@ -210,14 +213,16 @@ impl JobHandle {
         value_of(self.wait(time).await?)
     }
 
-    /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the record
-    /// has only the id, the serial and the state, so a crowd of waits holds little memory. It needs log format 5.
+    /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the
+    /// record has only the id, the serial and the state, so that many concurrent waits use little memory. Needs log format
+    /// 5.
     pub async fn ended(&self) -> Result<Option<JobRecord>, WorkError> {
         let record = self.client.waits.wait(self, WantedDetails::State).await?;
         Ok(record.map(|record| *record))
     }
 
-    /// Returns the record if the job has ended after all, or else the error of a timeout, which says what is known of the job.
+    /// Reads the job once more after a timeout. Returns its record if the job has ended after all. Otherwise returns a
+    /// timeout error that says what is known of the job.
     pub(super) async fn last_question(&self) -> Result<JobRecord, ResultError> {
         Err(ResultError::TimedOut(
             match timeout(LAST_QUESTION_TIME, self.get()).await {

@@ -15,10 +15,12 @@ use crate::{Group, WorkError};
 /// A deadline is extended this often within the acknowledgement timeout, so that one extension may get lost.
 const EXTENSIONS_PER_TIMEOUT: u32 = 3;
 
-/// After the loss of a node, the cluster waits only a few seconds for an extension.
+/// The pause between extensions after the loss of a node. It is short, because the cluster then waits only a few seconds for
+/// an extension.
 const HURRIED_PAUSE: Duration = Duration::from_millis(500);
 
-/// Only the reply to an extension tells of a cancellation. So work that can be cancelled is extended at least this often.
+/// A worker learns of a cancellation only from the reply to an extension. So work that can be cancelled is extended at least
+/// this often.
 const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
 
 /// A node takes back a job that has not reached its worker after 2 s or more.
@@ -68,7 +70,7 @@ impl Leases {
         }
     }
 
-    /// Gives a new delivery to the lease of its record. Returns whether there is one.
+    /// Passes a redelivery to the record's existing lease. Returns whether the record has a lease.
     pub(super) fn renew(&self, record: &RecordDetails) -> bool {
         let all = self.lock();
         let lease = (!all.is_empty()).then(|| all.get(&(record.offset, record.id.clone())));
@@ -103,7 +105,8 @@ impl Lease {
         while age > patience {
             let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
-                // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+                // The process may also have frozen before it read this answer, so check the answer's age too. Double
+                // `patience`, so that a slow cluster cannot prevent the start.
                 Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),
                 Err(_) if receipt != self.receipt() => {}
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {

@@ -29,10 +29,10 @@ use crate::{
     wire::{InputMeter, Wire},
 };
 
-/// What the member of a worker loop has beyond another member.
+/// The extra state of a group member that belongs to a worker loop.
 #[derive(Default)]
 pub(super) struct WorkerTerms {
-    /// It is cancelled when the worker takes no further records.
+    /// Cancelled when the worker takes no further records.
     pub(super) drain: CancellationToken,
     pub(super) holding: Option<HoldState>,
 }
@@ -40,14 +40,14 @@ pub(super) struct WorkerTerms {
 /// Which records the program gives back.
 #[derive(Debug)]
 pub(super) enum Returned {
-    /// The one at this offset, which has failed.
+    /// The record at this offset, whose processing has failed.
     Failed(u64),
-    /// Those that it has not taken, see [`StopCommand`].
+    /// The records that the program has not taken, see [`StopCommand`].
     Untaken { after: Option<String>, detaches: bool },
 }
 
 pub(super) type Nack = (Returned, Waiter);
-/// Whoever waits for the answer to a nack, and learns whether the node has accepted it. Dropping it ends the wait.
+/// Tells the caller of a nack whether the node has accepted the nack. Dropping the sender ends the caller's wait.
 pub(super) type Waiter = Option<oneshot::Sender<bool>>;
 
 pub(super) struct MemberTask {
@@ -60,7 +60,7 @@ pub(super) struct MemberTask {
     pub(super) leases: Leases,
     /// Whether the member joins an existing group, and extends its records.
     pub(super) is_worker: bool,
-    /// It is cancelled when the member wants no further records.
+    /// Cancelled when the member wants no further records.
     pub(super) drain: CancellationToken,
     pub(super) holding: Option<HoldState>,
     /// Whether the member has ever joined the group.
@@ -110,7 +110,7 @@ impl MemberTask {
             if joined {
                 backoff.reset();
                 denied_since = None;
-                // The extensions must not wait for this node, too.
+                // Prefer another node, so that deadline extensions do not also wait for this failed node.
                 if self.client.preferred() == node {
                     self.client.prefer(self.client.after(node));
                 }
@@ -131,7 +131,8 @@ impl MemberTask {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
-            // A node that is down may accept the login again. So a former member ends at once only if every node denies it.
+            // A node that is down now may accept the login later. So a member that has joined before gives up at once only
+            // if every node denies the login.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
@@ -296,7 +297,8 @@ impl MemberTask {
         self.check_origin(&mut wire, &spec.id).await?;
         if let Some(worker) = &self.worker {
             wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
-            // An older node refuses the name. Any other cause of a refusal also fails the join.
+            // Ignore the reply. An older node refuses the name, which is harmless. Any other cause of a refusal also fails
+            // the join.
             wire.next().await?;
         }
         let mut drain = Some(self.drain.clone());
@@ -406,7 +408,7 @@ impl MemberTask {
                 self.answered(matches!(reply, Reply::Nacked { .. }));
                 return Ok(None);
             }
-            // The releases do not all know `STOP`, `HOLD` and `TAKEN`.
+            // Some earlier releases do not know `STOP`, `HOLD` and `TAKEN`.
             _ if *joined && line == "ERR unknown" => {
                 self.answered(false);
                 return Ok(None);

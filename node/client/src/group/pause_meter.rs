@@ -1,18 +1,21 @@
-//! Tells how old a job can be when it arrives. A frozen or blocked process finds jobs in its socket that it lost long ago.
+//! Estimates how long a job may have waited before this process read it. After a freeze or a blocked thread, the socket can
+//! contain jobs that the group took back long ago.
 
 use std::time::{self, Duration, SystemTime};
 
 use tokio::time::{Instant, sleep_until};
 
 const TICK: Duration = Duration::from_millis(500);
-/// For this long after a pause, a job that arrives may have waited through it.
+/// A job that arrives within this time after a pause may have been waiting for the whole pause.
 const CATCHING_UP: Duration = Duration::from_millis(1_500);
 
-/// A point in time whose age includes suspends of the machine. Only the wall clock counts those.
+/// A point in time whose age includes the time that the machine was suspended. Only the wall clock advances during a
+/// suspend.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
     of_runtime: Instant,
-    /// The wall clock is compared with the machine's own monotonic clock, because a simulation controls that of the runtime.
+    /// Readings of the machine's monotonic clock and wall clock, for comparing the two. The runtime's clock cannot be used
+    /// for this, because a simulation controls it.
     of_machine: (time::Instant, SystemTime),
 }
 
@@ -35,7 +38,7 @@ impl Moment {
             .duration_since(earlier.of_machine.1)
             .unwrap_or_default();
         let suspended = by_date.saturating_sub(self.of_machine.0 - earlier.of_machine.0);
-        // Less than a second is taken for noise between the clocks.
+        // Round down to whole seconds, because a smaller difference between the clocks counts as noise.
         self.of_runtime - earlier.of_runtime + Duration::from_secs(suspended.as_secs())
     }
 }

@@ -22,8 +22,9 @@ fn results_topic(topic: &str) -> String {
     format!("{RESULTS_PREFIX}{topic}")
 }
 
-/// Returns how long the result of `job` is to be kept, or `None` if the job asks for none. A header that is no number from 1 up
-/// stands for [`DEFAULT_RESULT_TTL`]. A dead letter has the header of its job, but nobody waits for its result.
+/// Returns how long the result of `job` is to be kept, or `None` if the job asks for no result. If the header is not a
+/// positive number, returns [`DEFAULT_RESULT_TTL`]. A dead letter inherits its job's header, but nobody waits for a dead
+/// letter's result.
 pub fn result_ttl_of(job: &RecordLine) -> Option<Duration> {
     let header = job.headers.get(HEADER_RESULT_TTL);
     let ms = header.filter(|_| !job.topic.starts_with("dead."))?.parse().ok();

@@ -119,10 +119,11 @@ impl Group {
         .await
     }
 
-    /// Says that the job is done.
+    /// Reports that the job is done.
     ///
-    /// Like a nack and a rejection, it succeeds only if the answer with this receipt has taken effect. After an attempt
-    /// without a reply, the client asks the cluster about that. If it does not know, the error is [`WorkError::Unknown`].
+    /// Like a nack and a rejection, the call succeeds only if the answer with this receipt has taken effect. If an attempt
+    /// gets no reply, the client asks the cluster whether that attempt took effect. If the cluster cannot tell, the error is
+    /// [`WorkError::Unknown`].
     pub async fn ack(&self, receipt: &str) -> Result<(), WorkError> {
         self.end_delivery(receipt, Verdict::Ack, LastAnswer::Acked).await
     }
@@ -180,8 +181,8 @@ impl Group {
     /// Acknowledges the job and stores its results in one commit, or does neither. The messages have the limits of
     /// [`Client::send_batch`].
     ///
-    /// After [`WorkError::Unknown`], repeat the call. Within the duplicate window, it returns the first offsets if these
-    /// messages were stored, and [`WorkError::ReceiptExpired`] if another worker has the job.
+    /// After [`WorkError::Unknown`], repeat the call. Within the duplicate window, the repeat returns the original offsets
+    /// if the messages were already stored, and [`WorkError::ReceiptExpired`] if another worker has the job.
     pub async fn finish(&self, receipt: &str, messages: &[Publish]) -> Result<Vec<Published>, WorkError> {
         if messages.is_empty() {
             return self.ack(receipt).await.map(|()| Vec::new());
@@ -242,7 +243,8 @@ impl Group {
             _ if answer.parts.is_empty() || self.is_missing(&answer.reply) => {
                 self.judge_refusal(&answer.reply, may_be_stored)
             }
-            // An earlier attempt may still arrive when the cause of the refusal is gone.
+            // The outcome is unknown, because an earlier attempt may still arrive and succeed once the cause of the refusal
+            // is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
             }
@@ -250,12 +252,13 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // A repeat finds the first offsets, unless the duplicate window has lost them.
+        // A repeated finish returns the original offsets, unless they have left the duplicate window.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
 
-    /// Returns whether a line says that this group does not exist, as opposed to the queue of a job in a finish.
+    /// Returns whether `line` reports that this group does not exist. Returns false if it reports a missing queue for a job
+    /// that a finish adds.
     fn is_missing(&self, line: &str) -> bool {
         matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
@@ -307,7 +310,8 @@ impl Group {
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| after_lost_attempt(&expired)),
-            // Only a nack and a deferral leave their receipt current, so only they can be hidden behind another answer.
+            // In these cases, the lost attempt certainly had no effect. Only a nack or a deferral leaves the receipt valid,
+            // so only those two can be overwritten by a later answer.
             (LastAnswer::Unanswered, _)
             | (
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
@@ -376,7 +380,8 @@ impl Group {
         Ok(line)
     }
 
-    /// A refusal says nothing about an earlier attempt that `may_be_done`. For an expired receipt, the caller finds out.
+    /// Turns a refusal into an outcome. If `may_be_done` is set, an earlier attempt may have succeeded despite this refusal.
+    /// For an expired receipt, the caller checks whether it did.
     pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::of(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {

@@ -64,11 +64,13 @@ pub struct Worker {
     holds: bool,
     parallel: u32,
     max_run: Duration,
-    /// Whether the group had no backoff at the start. Its jobs say if it has one by now, unless their node is of a release.
+    /// Whether the group had no backoff when the worker started. Delivered jobs report whether the group has a backoff by
+    /// now, unless their node runs an earlier release.
     has_own_backoff: bool,
-    /// It is cancelled when the worker takes no further jobs.
+    /// Cancelled when the worker takes no further jobs.
     drain: CancellationToken,
-    /// Each job whose handler cannot be stopped has a receiver. A stopping worker gives them up when no other job is left.
+    /// Each job whose handler cannot be stopped subscribes to this channel. A stopping worker abandons these jobs once no
+    /// other job is left.
     stuck: watch::Sender<()>,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
@@ -110,7 +112,7 @@ impl Worker {
         Self { setup, ..self }
     }
 
-    /// Sets how many jobs run at once: 1 to 1,024. The worker holds no further ones.
+    /// Sets how many jobs run at once: 1 to 1,024. The worker does not prefetch further jobs.
     pub fn parallel(self, parallel: u32) -> Self {
         Self { parallel, ..self }
     }
@@ -136,8 +138,8 @@ impl Worker {
         }
     }
 
-    /// Sets whether the node extends the running jobs, for up to [`Self::max_run`], so that a handler may block its thread. That
-    /// is the default. Without it, a blocked or frozen process loses its jobs at their deadlines.
+    /// Sets whether the node extends the deadlines of running jobs, for up to [`Self::max_run`], so that a handler may block
+    /// its thread. The default is true. With false, a blocked or frozen process loses its jobs at their deadlines.
     pub fn hold(self, holds: bool) -> Self {
         Self { holds, ..self }
     }
@@ -236,7 +238,7 @@ impl Worker {
         }
     }
 
-    /// Reports an event of the member. Fails if that was its last one.
+    /// Reports an event of the member. Fails if the event says that the membership has ended.
     fn pass_on(&self, event: MemberEvent) -> Result<(), WorkError> {
         match event {
             MemberEvent::Joined { node } => (self.report)(WorkerEvent::Joined(node)),
@@ -252,7 +254,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Sets up the group, and returns its backoff. A worker may start before its cluster, so this waits for it.
+    /// Sets up the group, and returns its backoff. Waits for the cluster to become available, because a worker may start
+    /// before the cluster.
     async fn set_up(&self) -> Result<Vec<u64>, WorkError> {
         loop {
             let backoff_ms = match self.queue.clone() {

@@ -11,16 +11,16 @@ use wiber_protocol::{job::JOBS_FORMAT, line::JobReply};
 /// The refusal of a request that needs log format 5.
 pub(crate) const OLDER_FORMAT: &str = "ERR needs_upgrade this request needs log format 5; upgrade all nodes, and then run `wiber switch-format`";
 
-/// An older format is believed for this long by the requests that have a fallback.
+/// How long requests that have a fallback rely on a cached answer that the log format is below 5.
 const OLDER_LIFETIME: Duration = Duration::from_secs(2);
 
 /// How a request depends on log format 5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JobVerbs {
     Unused,
-    /// After a refusal, the caller sends older verbs.
+    /// The request has a fallback: after a refusal, the caller sends older commands instead.
     Preferred,
-    /// A refusal reaches the user, so it must be current.
+    /// The request has no fallback. The user sees a refusal, so the refusal must not be based on a cached format.
     Required,
 }
 

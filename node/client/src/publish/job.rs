@@ -20,7 +20,7 @@ pub struct NewJob {
     options: JobOptions,
 }
 
-/// Takes everything of the message but its topic.
+/// Copies everything from the message except its topic.
 impl From<Publish> for NewJob {
     fn from(mut message: Publish) -> Self {
         let options = *message.job.take().unwrap_or_default();
@@ -29,7 +29,7 @@ impl From<Publish> for NewJob {
 }
 
 impl NewJob {
-    /// Creates a job that asks for its result.
+    /// Creates a job whose result will be kept.
     pub fn new(data: impl Into<Bytes>) -> Self {
         Publish::new("", data).into()
     }
@@ -107,7 +107,7 @@ impl NewJob {
         self
     }
 
-    /// Sets how long the result is kept, by default an hour. With zero, the job does not ask for its result.
+    /// Sets how long the result is kept, by default an hour. With zero, no result is kept.
     pub fn keep_result(mut self, time: Duration) -> Self {
         self.options.keep_result_ms = Some(millis(time));
         self
@@ -141,7 +141,8 @@ impl Publish {
         }
     }
 
-    /// Turns a job into a message with the headers that a node would add. So a repeat after the switch has the same content.
+    /// Turns a job into a message with the headers that a node would add, so that a retry after the switch to log format 5
+    /// has the same content.
     pub(crate) fn make_plain(&mut self) {
         let Some(job) = self.job.take() else { return };
         self.headers

@@ -4,7 +4,7 @@ use wiber_protocol::line::check_headers;
 
 use super::Publish;
 
-/// A node adds up to three headers to a job, which must still fit: its name and two numbers.
+/// The space to leave for the up to three headers that a node adds to a job: the job's name and two numbers.
 const ADDED_BYTES: [usize; 3] = [270, 30, 40];
 
 impl Publish {

@@ -11,9 +11,10 @@ use crate::{DetailedPage, Inner, Meter, Need, Room};
 
 /// See [`Need::Page`].
 const SMALL_PAGE_BYTES: usize = 1 << 20;
-/// The longest wait for room. The gateway may need 8 s to take it from clients that do not read.
+/// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
-/// A strong read gives up its room, or its place in the queue for it, when no strong read has got a record for this long.
+/// A strong read releases its reserved memory, or stops waiting for memory, when no strong read has received a record for
+/// this long.
 const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
 const NO_ROOM: &str = "other reads and slow clients use up the memory for pages; try again later";
 
@@ -29,7 +30,8 @@ impl Inner {
         timeout(ROOM_TIMEOUT, room).await.map_err(|_| NO_ROOM)
     }
 
-    /// A strong read waits for a missing majority without room, which local reads need then.
+    /// Reads a page within the meter's budget. While the cluster has no majority, a strong read waits without reserving
+    /// memory, so that local reads can use that memory.
     pub(super) async fn read_metered(
         &self,
         meter: &dyn Meter,
@@ -56,8 +58,8 @@ impl Inner {
         }
     }
 
-    /// Most pages are much smaller than they may be, so a read waits for the room of a large page only after a small one
-    /// has proved too small.
+    /// Most pages are far below their size limit. So a read first reserves memory for a small page, and for a large page
+    /// only if the small one was not enough.
     async fn read_in_room(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
             let _room = await_room(meter, Need::Page).await?;

@@ -1,4 +1,5 @@
-//! Tells queues from other topics. A listing of groups alone cannot, because a node that is behind answers it, too.
+//! Distinguishes queues from other topics. Listing the groups is not enough, because a lagging node may answer with an
+//! outdated list.
 
 use futures_util::future::try_join_all;
 use wiber_protocol::{

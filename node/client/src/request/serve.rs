@@ -155,7 +155,7 @@ impl Client {
         };
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
-            // The sender chooses the topic of the reply, and must not be able to end this member with it.
+            // The sender of a request chooses the reply's topic. A bad topic must not stop this member.
             Err(ReplyError::Publish(PublishError::Rejected(reason)))
                 if denial::is_of_command(&reason) || Refusal::of(&reason) == Some(Refusal::TopicFull) =>
             {

@@ -55,7 +55,7 @@ impl ScheduleError {
             (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
             (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
             _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
-            // The client checks each command, so only a node that does not know `--queue` explains the verb.
+            // The client validates each command, so only a node that does not know `--queue` answers with the usage text.
             _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
             (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
             _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),

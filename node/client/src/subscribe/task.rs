@@ -64,8 +64,8 @@ pub(super) struct SubscriptionTask {
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) origin: Origin,
-    /// The origin at the last `SUBSCRIBE`, if the node answers `ORIGIN`. The question follows each `SUBSCRIBE` again,
-    /// because the topic can begin anew just before the node starts the subscription.
+    /// The origin at the last `SUBSCRIBE`, if the node supports `ORIGIN`. The client sends `ORIGIN` again after each
+    /// `SUBSCRIBE`, because the topic can be recreated just before the node starts the subscription.
     pub(super) unconfirmed: Option<Origin>,
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<Order>,
@@ -200,8 +200,8 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Accepts the end of the table that a node names. An earlier node has left out the records that were replaced up to
-    /// its own end. So the table would lack keys if it ended sooner.
+    /// Accepts the table's end offset from a node. The end must not move back: the previous node left out the records that
+    /// were replaced up to the end that it reported, so an earlier end would lose keys.
     fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
             Some(known) if end < known => Err(ConnectionError::Unexpected(format!(

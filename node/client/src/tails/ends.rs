@@ -17,9 +17,10 @@ use wiber_protocol::line::{
 use super::{EndError, TopicEnd};
 use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
-/// So many questions are answered together. As many wait in the queue, and further callers wait for room in it.
+/// Maximum number of requests that are answered together, and the capacity of their queue. Callers wait while the queue is
+/// full.
 pub(super) const MAX_TOGETHER: usize = 512;
-/// How long the preferred node has to confirm that it is current, and then all nodes together.
+/// How long the preferred node has to confirm that it is current. The same timeout then applies to asking all nodes at once.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Answer = oneshot::Sender<Result<TopicEnd, EndError>>;
@@ -88,7 +89,7 @@ async fn ask_in_turn(
         if ask(&mut wire, open).await.is_ok() {
             return Ok((node, wire));
         }
-        // The node gets a new connection after the others, and its reason is noted then.
+        // This node is tried again on a new connection after the other nodes. Any error is recorded then.
         node = client.after(node);
     }
     for _ in 0..client.nodes.count() {

@@ -28,7 +28,7 @@ pub(super) struct Followed {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Lines of the topic belong to an earlier subscription.
+    /// The subscription has not started yet. Any lines for the topic still belong to an earlier subscription.
     Starting,
     Live,
     /// The same as `Starting`, after the program was told of a lost connection.
@@ -64,7 +64,7 @@ pub(super) struct Positions {
     tails: BTreeMap<Arc<str>, Box<Followed>>,
     /// The connected node and its cluster.
     node: Option<(Arc<str>, Option<ClusterId>)>,
-    /// Each with its topic and attempt. `None` for an `UNSUB`.
+    /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
     awaited: VecDeque<Option<(Awaited, Arc<str>, u64)>>,
     last_attempt: u64,
     /// Whether a tail waits for [`Self::subscribe_rest`], because the node still has an earlier topic of its name.
@@ -95,7 +95,7 @@ impl Positions {
         self.subscribe_rest();
     }
 
-    /// Tells the tails that do not know of the loss yet, or all of them with `repeats`.
+    /// Reports a lost connection to the tails that have not been told yet. With `repeats`, reports it to all tails.
     pub(super) fn disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
         (self.node, self.awaited, self.out) = Default::default();
         for tail in self.tails.values_mut() {

@@ -1,4 +1,5 @@
-//! A *trunk* is the connection of many tails. They move to the next node together when theirs fails or falls behind.
+//! A *trunk* is one connection that many tails share. When its node fails or falls behind, all its tails move to the next
+//! node together.
 
 use std::{
     convert::Infallible,
@@ -16,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::positions::{Followed, Positions};
 use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
-/// During an outage, the tails hear the newest reason this often.
+/// During an outage, the latest error is reported to the tails at this interval.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
-/// After so many bytes, the tasks that the records have woken run first.
+/// After this many bytes, the trunk yields, so that the tasks woken by the records can run.
 const TURN_BYTES: usize = 64 << 10;
 
 pub(super) enum Change {
@@ -84,7 +85,8 @@ impl From<ConnectionError> for Lost {
 async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
-    // The first node was chosen only to spread the load. If it is down, nothing is lost yet, so nobody is told.
+    // The first node was chosen only to spread the load. If it is down, no connection has been lost yet, so the tails get no
+    // event.
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));
@@ -110,7 +112,7 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         if began.elapsed() >= client.options.keepalive {
             backoff.reset();
         }
-        // Without the return to the first node, a rolling restart would gather all trunks at one node.
+        // A trunk returns to its first node. Otherwise a rolling restart would gather all trunks at one node.
         let is_away = node != first_node && began.elapsed() >= client.options.attempt_timeout * 3;
         node = better.unwrap_or_else(|| {
             client

@@ -10,9 +10,10 @@ use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 
 /// The size of a read between two lines. The buffer for it is not counted.
 const IDLE_READ_BYTES: usize = 1 << 10;
-/// While memory is scarce, a line needs room from this size on.
+/// While memory is scarce, a line of at least this size needs a reservation.
 const SMALL_BYTES: usize = 4 << 10;
-/// The size of a read with room while memory is scarce. The part behind the line's end stays without room.
+/// The size of a read that has a reservation, while memory is scarce. Bytes read past the end of the line stay in the buffer
+/// without a reservation.
 const SCARCE_READ_BYTES: usize = 16 << 10;
 
 pub(crate) struct InputMeter {
@@ -63,7 +64,7 @@ impl InputMeter {
         }
     }
 
-    /// Waits until the connection may read, and returns how many bytes. `buffer` has no whole line. Cancel safe.
+    /// Waits until the connection may read, and returns how many bytes it may read. `buffer` has no whole line. Cancel safe.
     pub(super) async fn next_read_bytes(&mut self, buffer: &mut BytesMut) -> usize {
         let unfinished = self.unfinished_bytes(buffer);
         if unfinished == 0 {

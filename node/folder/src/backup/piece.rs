@@ -21,7 +21,7 @@ use super::BackupError;
 
 const MAGIC: &[u8; 8] = b"WIBERLOG";
 const HEADER_BYTES: usize = 44;
-/// A node adds no further entry to a piece of this size.
+/// A node stops adding entries to a piece once the piece has reached this size.
 pub const FULL_PIECE_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The file in which a node remembers its cluster's backups, so that it still misses them after a restart or a restore.
+//! The file in which a node records the times of its cluster's backups, so that it still notices a missing backup after a
+//! restart or a restore.
 
 use std::{fs, io, path::Path};
 
@@ -22,10 +23,11 @@ pub struct Times {
 
 impl Times {
     pub const FILE: &str = "backups.json";
-    /// The time of a backup that is expected and does not exist. Older nodes take it for a very old one.
+    /// The placeholder time for a backup that is expected but does not exist. Older nodes read it as a very old backup.
     pub const MISSING: Option<i64> = Some(i64::MIN);
 
-    /// Makes the restored `folder` expect a backup of the `kind` that it comes from, or a continuous one if the `replaced` folder did.
+    /// Records that the restored `folder` expects backups of `kind`, the kind that it was restored from. If the `replaced`
+    /// folder expected a continuous backup, `folder` expects that kind instead.
     pub(crate) fn expect_backup(folder: &Path, kind: Kind, replaced: &Path) -> io::Result<()> {
         // The replaced folder may be missing or damaged.
         let old = fs::read(replaced.join(Self::FILE)).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The client of a lesson. It speaks the line protocol, keeps every answer, and finds the harm in these answers alone.
+//! The client of a lesson. It speaks the line protocol, keeps every answer, and detects broken guarantees from these answers
+//! alone.
 
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ impl Client {
         self.calls.iter().any(|call| call.acknowledges(message))
     }
 
-    /// Judges the last answer, which must be that of a read.
+    /// Checks the last answer against the earlier ones. The last request must have been a read.
     pub(crate) fn harm(&self) -> Result<Option<Harm>> {
         let Some(Answer::Messages(read)) = self.last_answer() else {
             anyhow::bail!("the last answer is no read: {:?}", self.last_answer());

@@ -191,7 +191,7 @@ impl Stage {
         }
     }
 
-    /// Takes the power of these machines. They lose everything that is not flushed.
+    /// Cuts the power of these machines. They lose everything that is not flushed.
     pub(crate) async fn power_off(&mut self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
             self.watchers[node.0].read_log(&self.client)?;

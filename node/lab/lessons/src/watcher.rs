@@ -68,7 +68,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Finds the client's messages in the node's log. A stopped node keeps those that were on its disk at the last call.
+    /// Finds the client's messages in the node's log. For a stopped node, returns the messages that were on its disk at the
+    /// last call.
     pub(crate) fn read_log(&mut self, client: &Client) -> Result<NodeMessages> {
         if let Some(replica) = self.host.replica() {
             self.messages.clear();

@@ -1,5 +1,5 @@
-//! Crashes leaders at each step of cleaning. The step is tested before every poll of the leader's tasks, so the leader
-//! does nothing more after it.
+//! Crashes leaders at each step of cleaning. The simulator checks for the step before every poll of the leader's tasks, so
+//! the leader crashes immediately after the step.
 
 use std::{sync::Arc, time::Duration};
 

@@ -65,7 +65,7 @@ impl Cluster {
         Self::calm_on(NetworkKind::Lan, world, size, retention, window)
     }
 
-    /// Like [`Self::calm`]. `network` is the word in the nodes' configuration.
+    /// Like [`Self::calm`], with the given `network` setting in the nodes' configuration.
     pub fn calm_on(
         network: NetworkKind,
         world: World,

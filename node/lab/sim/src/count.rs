@@ -316,7 +316,8 @@ impl Counters {
         }
     }
 
-    /// Returns the names of the counters that are zero: those of the `scenario` `steps` or `pairs`, or else all others.
+    /// Returns the names of the counters that are zero. If `scenario` is `steps` or `pairs`, checks only that scenario's
+    /// counters. Otherwise checks all other counters.
     pub fn zeros(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())

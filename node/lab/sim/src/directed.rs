@@ -35,7 +35,7 @@ fn last_index(host: &Host) -> Option<u64> {
     Some(host.replica()?.log().last()?.1)
 }
 
-/// Returns the leader, and the other hosts from a random one on.
+/// Returns the leader and the other hosts. The list of other hosts starts at a random one.
 fn roles<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Host>)> {
     let (leaders, mut others): (Vec<&Host>, Vec<&Host>) = cluster
         .hosts
@@ -86,7 +86,7 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
 
 /// Leaves the leader of five voters with a single follower for a moment. The two must not confirm a read.
 async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
-    // If two hosts believe that they lead, `others` lacks the second, which can still have a majority.
+    // If two hosts believe that they lead, the second leader is missing from `others`, and it may still have a majority.
     (others.len() + 1 == cluster.hosts.len()).then_some(())?;
     let (follower, majority) = others.split_first()?;
     let (leading, replica, process) = (
@@ -113,8 +113,8 @@ async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) ->
     Some(())
 }
 
-/// Checks that a node's read index covers all entries that were committed before. Every strong read rests on it, also
-/// those that no simulated client makes: backups and `/readyz`.
+/// Checks that a node's read index covers all entries that were committed before. Every strong read depends on the read
+/// index, including backups and `/readyz`, which no simulated client uses.
 pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     let (host, world) = (&cluster.hosts[host], &cluster.world);
     let (Some(replica), Some(process)) = (host.replica(), host.process()) else {

@@ -138,7 +138,8 @@ impl Faults {
                     host.clock.set_right();
                     host.clock.jump(by_us);
                 }
-                // Cluster time follows after some seconds. Then it must come back.
+                // Cluster time follows the wall clocks after some seconds. It must return to the true time once they are
+                // corrected.
                 self.while_it_lasts(12_000).await;
                 for host in self.cluster.hosts.iter() {
                     host.clock.set_right();
@@ -155,7 +156,8 @@ impl Faults {
         }
     }
 
-    /// Flips a bit. After [`Fault::Damage`], the node meets it at its next start. After [`Fault::Rot`], it keeps running.
+    /// Flips a bit. After [`Fault::Damage`], the node finds the damage at its next start. After [`Fault::Rot`], the node
+    /// keeps running.
     fn damage(&self, host: &Host, fault: Fault) {
         if !self.cluster.may_lose_a_node() {
             return;
@@ -190,7 +192,7 @@ impl Faults {
         sleep(self.dice.pause(10, longest_ms)).await;
     }
 
-    /// Some of these end before the node notices them.
+    /// Makes the host's disk hang for a random time. Some hangs end before the node notices them.
     async fn hang(&self, host: &Host) {
         self.count(Count::HungDisk);
         host.disk_hangs.store(true, Relaxed);

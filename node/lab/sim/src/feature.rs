@@ -22,7 +22,7 @@ pub(crate) enum Feature {
 /// Two features, in the order in which they begin.
 pub(crate) type Pair = [Feature; 2];
 
-/// Any this many consecutive seeds have every pair once.
+/// Any run of this many consecutive seeds covers every pair once.
 pub const SEEDS_FOR_ALL_PAIRS: u64 = 6;
 
 impl Feature {

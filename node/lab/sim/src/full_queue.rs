@@ -37,11 +37,12 @@ use crate::{
 const QUEUE: &str = "jobs";
 /// The topic of a publisher that takes all the space that the queue frees.
 const NEIGHBOUR: &str = "logs";
-/// A topic that stays, and is so large that the usual rules of cleaning would never copy it for what the workers write.
+/// A topic that is never deleted. It is so large that the usual rules of cleaning would never copy it just to reclaim what
+/// the workers write.
 const ARCHIVE: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
-/// Every so many seeds have that topic. They take longer.
+/// One in this many seeds has the `ARCHIVE` topic. These seeds take longer.
 const SEEDS_PER_ARCHIVE: u64 = 20;
 const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
 /// The timeout of one request with all its repeats, and of the whole backlog.
@@ -51,7 +52,8 @@ const ANSWER: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The operator deletes the neighbour's topic after this time, because dead letters and delayed jobs may wait for that.
 const CROWDING: Duration = Duration::from_secs(40);
-/// How long workers write in vain, if they do. That is enough to use up their part of the reserve.
+/// How long workers write without ending any job, in the seeds that test this. The time is enough to use up their part of
+/// the reserve.
 const WASTE: Duration = Duration::from_secs(6);
 
 /// Creates the cluster of this scenario.
@@ -193,7 +195,8 @@ impl Scenario<'_> {
         if self.has_archive {
             self.delete(ARCHIVE).await;
         }
-        // Results that are larger than their jobs may fill the disks by themselves. From log format 5 on, they go early.
+        // Results that are larger than their jobs may fill the disks by themselves. From log format 5 on, they are deleted
+        // early.
         if self.results == Results::Large && !has_records(self.cluster) {
             self.delete(&format!("results.{QUEUE}")).await;
         }
@@ -229,7 +232,8 @@ impl Scenario<'_> {
         changes
     }
 
-    /// Sends a publish to any node. Returns whether it is stored, or `None` unless the disks are the cause of a failure.
+    /// Sends a publish to a random node. Returns `Some(true)` if it is stored, `Some(false)` if a disk is full, and `None`
+    /// after any other failure.
     async fn send(&self, command: &str) -> Option<bool> {
         let mut wire = Wire::connect(self.cluster, self.dice.index(self.cluster.hosts.len()))?;
         wire.send(command).await?;

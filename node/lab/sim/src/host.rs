@@ -65,9 +65,10 @@ pub struct Host {
     pub timings: &'static Timings,
     pub window: WindowLimits,
     pub first_log_format: AtomicU32,
-    /// Whether this node's file has a shorter retention than the others.
+    /// Whether this node's `cluster.yaml` has a shorter retention than the files of the other nodes.
     pub has_stale_file: AtomicBool,
-    /// Unless it is 0, the log's reserve. A file of the log is then four times as large, as on a real node.
+    /// Overrides the size of the log's reserve, unless it is 0. A log file is then four times as large as the reserve, as on
+    /// a real node.
     pub reserve_bytes: AtomicU64,
     pub index: usize,
     pub name: String,
@@ -87,7 +88,7 @@ pub struct Host {
     is_full: AtomicBool,
     /// The damage that the simulation did to the node's log. `None` once it no longer matters.
     damaged: Mutex<Option<Damage>>,
-    /// The same for any other file.
+    /// Like `damaged`, for any file other than the log.
     damaged_file: Mutex<Option<DamagedFile>>,
     /// Whether the next start of the node uses `--rebuild`.
     join_only: AtomicBool,

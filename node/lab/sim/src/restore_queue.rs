@@ -53,11 +53,11 @@ enum RestoreEnd {
     Complete,
     /// The command gives up, as after Ctrl-C.
     Interrupted,
-    /// It gives up because all disks are full.
+    /// The command gives up because all disks are full.
     FullDisks,
-    /// It is killed, and the next restore takes the topics over.
+    /// The command is killed, and the next restore takes the topics over.
     Killed,
-    /// It is killed, and an operator deletes the queue.
+    /// The command is killed, and an operator deletes the queue.
     Deleted,
 }
 

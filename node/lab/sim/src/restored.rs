@@ -283,8 +283,8 @@ impl Scenario<'_> {
         }
     }
 
-    /// Checks that of two nodes that committed different entries at the same index, one is out of service. `out` says
-    /// which nodes are.
+    /// Checks that if two nodes committed different entries at the same index, one of them is out of service. `out` says
+    /// which nodes are out of service.
     fn no_second_history(&self, out: &[bool]) {
         let known = self.known.lock();
         let hosts = self.cluster.hosts.iter().zip(out);

@@ -117,7 +117,7 @@ pub fn restore_queue(plan: Plan) -> Outcome {
     })
 }
 
-/// A thread keeps tiny sweeps for good, so each simulation that may have them gets its own.
+/// Runs a simulation in its own thread, because tiny sweeps cannot be turned off again in a thread.
 fn in_own_thread(simulate: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     std::thread::spawn(simulate)
         .join()

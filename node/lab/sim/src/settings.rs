@@ -22,7 +22,7 @@ use crate::{
 pub(crate) enum Nats {
     /// NATS clients replace most other clients.
     Clients,
-    /// The same, with the clients for what log format 3 adds to streams.
+    /// Like `Clients`, with the clients for the stream features of log format 3.
     Shop,
     /// Like `Clients`, and after the other faults a follower cannot write.
     StuckFollower(Cause),
@@ -58,7 +58,7 @@ pub(crate) struct Settings {
     /// Whether all wall clocks are a minute ahead from the start.
     pub clocks_are_ahead: bool,
     pub retention: Retention,
-    /// The node whose file has a shorter retention.
+    /// The node whose `cluster.yaml` has a shorter retention.
     pub stale_node: Option<usize>,
     pub window: WindowLimits,
     /// The faults from which the injector picks at random. Frequent faults are listed several times.
@@ -71,19 +71,19 @@ pub(crate) struct Settings {
     pub first_log_format: u32,
     /// When an operator switches a log in format 3 or later to the newest format, counted from the first fault.
     pub switches_after: Option<Duration>,
-    /// When workers begin, which replace most other clients. `None` if there are none.
+    /// When the workers start. They replace most other clients. `None` if there are no workers.
     pub workers_after: Option<Duration>,
     /// When the users of queues, who replace most other clients, cause the switch to log format 4. `None` if there are none.
     pub queues_after: Option<Duration>,
-    /// Whether their groups get lanes and limits.
+    /// Whether the queues' groups get lanes and limits.
     pub has_lanes: bool,
     /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
     pub has_priorities: bool,
-    /// `None` if there are no such clients. They replace most others.
+    /// `None` unless clients that name jobs by their ids replace most other clients.
     pub tasks: Option<Tasks>,
     /// `None` unless the users of steps and children replace most other clients.
     pub steps: Option<Sweeps>,
-    /// If there are any, their clients take the place of the users of steps.
+    /// The pairs of features to test. If there are any, their clients replace the clients that use steps.
     pub pairs: Vec<Pair>,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of cleaning.
@@ -142,7 +142,7 @@ impl Settings {
         settings.max_ended_jobs = dice.pick(&[1, 20, settings.max_ended_jobs]);
         // A parent needs many commits, so the cluster must be available for a good part of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // `step_faults` goes by the seed's remainder, and must meet each choice.
+        // `step_faults` also chooses by the seed's remainder, and its choices must occur with each choice of formats.
         settings.choose_formats(seed + seed / 3);
         settings
     }

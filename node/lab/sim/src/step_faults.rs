@@ -36,7 +36,8 @@ fn fills_disks(cluster: &Cluster) -> bool {
     }
 }
 
-/// Call it before the nodes start. The few jobs of a simulation could not use up the usual reserve.
+/// Shrinks the reserve, because the few jobs of a simulation could not use up the usual one. Call this before the nodes
+/// start.
 pub(crate) fn prepare(cluster: &Cluster) {
     if fills_disks(cluster) {
         for host in cluster.hosts.iter() {

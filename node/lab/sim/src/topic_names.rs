@@ -1,4 +1,4 @@
-//! What the clients of topics with settings and the oracle agree on.
+//! The names and constants that the oracle shares with the clients of topics with settings.
 
 /// Keeps the newest records of each key.
 pub(crate) const TABLE: &str = "own.set.table";

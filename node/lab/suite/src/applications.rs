@@ -1,5 +1,5 @@
 //! Measures what applications do, with the unchanged client async-nats. Each round starts each system anew, and moves the
-//! producer and the worker to the next nodes, whoever leads.
+//! producer and the worker to the next nodes, regardless of which node leads.
 
 mod jobs;
 

@@ -1,4 +1,5 @@
-//! Measures the row `conversations`: what the last messages of one conversation among many cost a restarted node.
+//! Measures the row `conversations`: the cost of reading the last messages of one conversation among many from a restarted
+//! node.
 //!
 //! The conversations take turns, so the messages of each are spread over the whole log.
 #![expect(
@@ -46,7 +47,7 @@ pub(super) fn measure(
         if !plan.has_load(&name) {
             continue;
         }
-        let mut cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], "")?;
+        let mut cluster = Cluster::start(home, guard.clone(), [&[]; 3], false, "")?;
         fill(&cluster, conversations, per_commit)?;
         read_after_restart(&mut cluster, conversations, &name, results)?;
         if per_commit == BATCH {
@@ -135,7 +136,7 @@ fn read_after_restart(
     let share = 100 * cluster.disk_bytes("index")? / cluster.disk_bytes("log")?;
     let note = format!("the index has {share} % of the log's size, and was complete after {waited:.1?}");
     results.note(figure("p50", p50_ms, "ms").at_most(2.0).noting(note));
-    // Only Linux reports these.
+    // Only Linux reports the processor time and the bytes read.
     if let Some((before, after)) = before.zip(spent()) {
         let (reads, time) = (chosen.len() as f64, after.0.saturating_sub(before.0));
         results.note(figure("processor time", time.as_secs_f64() * 1e3 / reads, "ms").at_most(2.0));

@@ -17,7 +17,8 @@ use super::{
 use crate::numbers::count;
 
 const KEYS: u64 = 10_000;
-/// The groups that pass the same backlog. With several, a state that grew with it would show in the nodes' memory.
+/// The number of groups that pass the same backlog. With several groups, any state that grows with the backlog shows in the
+/// nodes' memory.
 const BLOCKED_GROUPS: u32 = 20;
 /// Maximum number of connections that create groups at the same time.
 const CREATORS: u64 = 50;

@@ -26,7 +26,7 @@ enum Reading {
     Rate,
     /// All steps took this time.
     StepRate,
-    /// Like `Rate`, and Wiber should reach this multiple of the rate of `BullMQ`.
+    /// Like `Rate`, with a target: Wiber should reach this multiple of the rate of `BullMQ`.
     RateAbovePeer(f64),
     /// The median result was this late.
     Lateness,

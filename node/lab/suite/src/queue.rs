@@ -1,6 +1,6 @@
-//! `./dev bench soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry or sleep at once. Fails if the
-//! nodes grow with the former, or get large or slow with the latter. `records.rs` does the same for jobs that are kept, and
-//! `children.rs` for one large join.
+//! `./dev bench soak-queue`: passes many jobs through a queue while one is stuck, and fails if the nodes keep growing. Also
+//! lets many jobs retry or sleep at once, and fails if the nodes get large or slow. `records.rs` does the same for jobs that
+//! are kept, and `children.rs` for one large join.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 mod children;
@@ -24,7 +24,8 @@ use crate::{cluster::Cluster, conn::Conn, guard::Guard, home::Home, say, topics:
 
 /// The producer sends this many jobs at once, and stays at most twice as many ahead of the worker.
 const ROUND: u64 = 10_000;
-/// The log is cleaned in steps of 64 MiB, so a tenth of a shorter run is not judged.
+/// Growth is checked only in runs of at least this many jobs. The log is cleaned in steps of 64 MiB, which would distort a
+/// tenth of a shorter run.
 const FEWEST_JUDGED: u64 = 10_000_000;
 const MOST_GROWTH: f64 = 1.2;
 const MOST_MB: f64 = 350.0;
@@ -118,7 +119,8 @@ fn one_by_one(
     move |conn, numbers| send_all(conn, numbers.end - numbers.start, |at| job(numbers.start + at))
 }
 
-/// Lets `send` add the jobs in rounds, and has a member send the `answer` for each receipt. Calls `sample` with the number of answered ones.
+/// Lets `send` add the jobs in rounds, and has a member send the `answer` for each receipt. Calls `sample` with the number
+/// of answered jobs.
 fn work(
     cluster: &Cluster,
     jobs: u64,

@@ -66,7 +66,7 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     first_pages(bench)
 }
 
-/// Times the first pages of a person who is in a tenth of a million conversations, with both read markers in each.
+/// Times the first pages of a person who is in 100,000 conversations, with both read markers in each.
 fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, mut line, mut times_ms) = (leader(bench)?, Vec::new(), Vec::new());
     for round in 0..=21 {

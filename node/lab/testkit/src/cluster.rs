@@ -213,7 +213,8 @@ impl Cluster {
         self.path("cluster.yaml")
     }
 
-    /// Gives a node a file of its own: the common one with `text` appended. The first call must precede the node's start.
+    /// Gives a node its own configuration file: the common file with `text` appended. The first call must precede the node's
+    /// start.
     pub fn configure_node(&self, at: usize, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         fs::write(self.own_config(at), config + text).expect("a configuration");
@@ -290,7 +291,7 @@ impl Cluster {
         self.wait_for_exit(at);
     }
 
-    /// Stops a node in order and waits until the process has ended.
+    /// Stops a node gracefully and waits until the process has ended.
     #[track_caller]
     pub fn stop(&mut self, at: usize) {
         self.signal(at, Signal::TERM);

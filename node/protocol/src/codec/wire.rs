@@ -153,7 +153,7 @@ wire_with! { Fixed, u32, |number, out| out.put_u32_le(*number), |reader, what| r
 wire_with! { Fixed, u64, |number, out| out.put_u64_le(*number), |reader, what| reader.u64(what) }
 wire_with! { Fixed, u128, |number, out| out.put_u128_le(*number), |reader, what| reader.u128(what) }
 
-/// Implements [`Wire`] in every style, for a type whose parameters have it.
+/// Implements [`Wire`] in every style, for a type whose parameters implement it.
 macro_rules! in_every_style {
     ($([$($item:ident $(: $bound:ident)?),*] $name:ty, |$own:ident, $out:ident| $put:expr, |$reader:ident, $what:ident| $read:expr;)+) => {$(
         impl<S, $($item: Wire<S> $(+ $bound)?),*> Wire<S> for $name {

@@ -15,8 +15,8 @@ use crate::{
     upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS, Policy},
 };
 
-/// This limit is only among the keys, so that older nodes can read the summary. Its default is left out, so that their summary
-/// of the same file does not differ.
+/// This limit is stored only in `keys`, not in `limits`, so that older nodes can read the summary. Its default value is left
+/// out, so that older and newer nodes make the same summary of the same file.
 const MAX_ENDED_JOBS: &str = "limits.max_ended_jobs";
 
 /// The keys of a configuration file that should be the same on all nodes.

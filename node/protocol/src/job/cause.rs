@@ -12,7 +12,7 @@ const CHAIN_MARKS: [&str; 2] = [
 const CAUSE_MARKS: [&str; 3] = ["caused by ", "Caused by: ", "[cause]: "];
 /// Python prints no deeper groups of exceptions.
 const MAX_GROUP_DEPTH: usize = 10;
-/// A line loses its end beyond this size.
+/// A longer line is truncated to this size.
 const MAX_LINE_BYTES: usize = 1_024;
 
 /// Returns one line: the raised exception with the start of its message, and the innermost cause if a stack lists causes.
@@ -51,7 +51,8 @@ pub fn error_headline(error: &str, kind: Option<&str>) -> String {
     }
 }
 
-/// Returns the lines without Python's handled exceptions, and of a group only those of one member.
+/// Returns the error's lines without Python's handled exceptions. For an exception group, returns only the lines of one
+/// member.
 fn raised(error: &str) -> Vec<&str> {
     let mut lines: Vec<_> = error.trim_end().lines().collect();
     for _ in 0..=MAX_GROUP_DEPTH {

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 /// The length of a bucket in milliseconds and the number of buckets, for ten minutes, an hour and a day.
 pub const FIGURE_SERIES: [(u64, u64); 3] = [(10_000, 60), (120_000, 30), (1_800_000, 48)];
-/// A queue has figures for this many names, while the cluster has fewer than that many rows. Further names of a queue share one row.
+/// A queue has separate figures for up to this many job names, as long as the cluster has fewer than `MAX_NAMES` rows.
+/// Further names of a queue share one row.
 pub const MAX_NAMES_OF_QUEUE: usize = 64;
 pub const MAX_NAMES: usize = 256;
-/// With this many rows in the cluster, a further queue gets none.
+/// Once the cluster has this many rows, further queues get no figures.
 pub const MAX_FIGURE_ROWS: usize = 320;
 /// A queue keeps this many changes of version, and forgets older ones.
 pub const MAX_VERSION_MARKS: usize = 24;
@@ -22,7 +23,7 @@ pub struct Figures {
     pub at_ms: i64,
     /// Whether the node could not confirm that it is current, for example without a majority.
     pub stale: bool,
-    /// Whether the cluster has its 320 rows, so that busy queues may be missing.
+    /// Whether the cluster has reached its limit of 320 rows, so that busy queues may be missing.
     pub full: bool,
     /// Sorted by name.
     pub queues: Vec<QueueFigures>,
@@ -46,9 +47,9 @@ pub struct QueueFigures {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct NameFigures {
-    /// `null` for the jobs without a name, and with `others`.
+    /// `null` for the jobs without a name, and if `others` is true.
     pub name: Option<String>,
-    /// Whether this row sums up the names that have found no room.
+    /// Whether this row sums up the names that did not get a row of their own.
     pub others: bool,
     /// The last ten minutes in buckets of 10 seconds, the last hour in 2 minutes, and the last day in 30 minutes.
     /// Each series is sorted by time, reaches up to now, and leaves out empty buckets.

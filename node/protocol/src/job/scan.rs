@@ -12,9 +12,9 @@ pub struct JobScan {
     pub stored: u64,
     /// The number of jobs that this step has looked at.
     pub looked: u64,
-    /// The time of the last of them. The remaining jobs are not newer.
+    /// The time of the last job that this step has looked at. The remaining jobs are not newer.
     pub reached_ms: Option<i64>,
-    /// In the first step: the newest job whose id is the text, with its time.
+    /// Only in the first step: the time and the record of the newest job whose id equals the search text.
     pub exact: Option<Box<(i64, JobRecord)>>,
     /// One for each job of the page.
     pub places: Vec<ScanPlace>,
@@ -25,7 +25,7 @@ pub struct JobScan {
 pub struct ScanPlace {
     /// When the job was enqueued, or when its delay has ended.
     pub at_ms: i64,
-    /// The value of `next` that begins with this job.
+    /// The value of `next` that makes a search start at this job.
     pub from: String,
     /// The number of jobs that the step has looked at before this one.
     pub looked: u64,
@@ -40,7 +40,7 @@ pub struct JobMatch {
     pub field: String,
     /// About 40 bytes before the match. `…` marks a cut, as in `after`.
     pub before: String,
-    /// The match as the job spells it.
+    /// The matching text, exactly as it appears in the job.
     pub text: String,
     pub after: String,
 }

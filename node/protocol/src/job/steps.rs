@@ -19,11 +19,11 @@ pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
 pub const MAX_CHILDREN: u64 = 1_000_000;
 /// A job has at most this many levels of children below it.
 pub const MAX_LEVELS: u8 = 8;
-/// Three limits of the whole cluster. Only jobs that are open or dead count for the last two.
+/// This limit and the next two apply to the whole cluster. The limits of steps and children count only open and dead jobs.
 pub const MAX_SLEEPERS: u64 = 2_000_000;
 pub const MAX_OPEN_STEPS: u64 = 20_000_000;
 pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
-/// A report of progress gets a commit of its own only this long after the previous report.
+/// A progress report gets its own commit only if at least this much time has passed since the previous report.
 pub const PROGRESS_PERIOD_MS: u64 = 1_000;
 
 /// A step is known by its kind and its name together.
@@ -170,7 +170,7 @@ pub struct JobProgress {
     pub text: Option<String>,
 }
 
-/// A fraction that is no number is refused.
+/// `Eq` holds, because a `NaN` fraction is refused.
 impl Eq for JobProgress {}
 
 /// The answer to a step, a wait, a piece of a join or a report of progress.

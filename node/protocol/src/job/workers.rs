@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A list describes at most this many memberships and pulls, and counts the others.
 pub const MAX_LISTED_WORKERS: usize = 1_000;
-/// The listed memberships and pulls share this many places for their jobs.
+/// Maximum number of running jobs in a list, across all its memberships and pulls.
 pub const MAX_LISTED_RUNNING: usize = 2_000;
 
 /// The workers that are connected, or have pulled jobs and not answered yet.
@@ -28,14 +28,15 @@ pub struct WorkerList {
 pub struct ListedWorker {
     /// The worker's name, or else its address, or `pull`, as in the attempts of a job.
     pub name: String,
-    /// `null` unless the worker has told it, like `version`.
+    /// `null` unless the worker has reported it. The same holds for `version`.
     pub host: Option<String>,
     pub version: Option<String>,
     /// When its oldest membership or pull began.
     pub since_ms: i64,
     /// Sorted by name.
     pub queues: Vec<WorkerQueue>,
-    /// The oldest first. If there are many, they are fewer than the queues' `running`. They need the right to read their queue.
+    /// The running jobs, oldest first. A long list is cut, so it may have fewer jobs than the queues' `running` counts. A
+    /// job is listed only if the user may read its queue.
     pub jobs: Vec<RunningJob>,
 }
 

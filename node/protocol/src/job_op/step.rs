@@ -42,7 +42,7 @@ pub enum StepAction {
         timeout_ms: Option<u64>,
     },
     Join(Piece),
-    /// Stores only the progress. The last report of a run is stored however young the previous one is.
+    /// Stores only the progress. The last report of a run is always stored, however recent the previous one is.
     Progress {
         is_last: bool,
     },
@@ -92,7 +92,7 @@ impl From<Reported> for JobProgress {
 pub struct SignalOp {
     pub queue: Arc<str>,
     pub serial: u64,
-    /// A queue that is made anew can give the serial to another job.
+    /// The job's id. The serial alone is not enough, because a recreated queue can give it to another job.
     pub id: String,
     pub name: String,
 }

@@ -1,4 +1,4 @@
-//! The settings of a queue that stand in the code of a program.
+//! The queue settings that a program declares in its code.
 //!
 //! A program declares its queue at every start. That must not undo what an operator has changed since, such as a lower rate
 //! during an incident. So the queue remembers what code has declared, and a start applies only the values that are new.
@@ -16,11 +16,11 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Declarer {
-    /// It reads the queue, and changes no setting.
+    /// The program reads the queue, and changes no setting.
     Reader,
-    /// It enqueues or works. Only the values that differ from those which code has declared last are applied.
+    /// The program enqueues or runs jobs. A value is applied only if it differs from the last value declared in code.
     Use,
-    /// It asks for the declaration explicitly, so all values are applied.
+    /// The program declares the queue explicitly, so all values are applied.
     Declare,
 }
 

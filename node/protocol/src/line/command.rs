@@ -322,7 +322,8 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` have their own, because messages follow.
+/// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` get their own kinds of error, because messages
+/// follow these lines.
 fn not_utf8(line: &[u8]) -> CommandError {
     // `from_utf8_lossy` inserts no white space, so the first word is still the verb.
     match next_word(&String::from_utf8_lossy(line)).0 {

@@ -74,7 +74,7 @@ pub fn side_of(topic: &str, person: &str) -> Option<usize> {
     people_of(topic)?.iter().position(|name| name == person)
 }
 
-/// Returns the topic in which the people of `topic` meet, if that is another one: `dm:ada:bob` for `dm:bob:ada`.
+/// Returns the canonical topic for the two people of `topic`, if it differs from `topic`: `dm:ada:bob` for `dm:bob:ada`.
 pub fn sorted_topic(topic: &str) -> Option<String> {
     let [first, second] = people_of(topic)?;
     topic_of(&first, &second).ok().filter(|sorted| sorted != topic)

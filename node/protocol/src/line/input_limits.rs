@@ -3,7 +3,7 @@
 use super::{MAX_BATCH_BYTES, MAX_LINE_BYTES};
 use crate::record::{LARGEST_BODY_BYTES, MAX_BODY_BYTES};
 
-/// Each method returns a limit in bytes, or the answer beyond it without a line end.
+/// Each method returns either a limit in bytes, or the error line for exceeding a limit, without its line end.
 #[derive(Clone, Copy, Debug)]
 pub struct InputLimits {
     /// How far the limit of a message is above its default.
@@ -11,7 +11,7 @@ pub struct InputLimits {
 }
 
 impl InputLimits {
-    /// What no cluster exceeds.
+    /// The highest limits that any cluster can have.
     pub const LARGEST: Self = Self::of(LARGEST_BODY_BYTES);
     /// The start of [`Self::large_batch`].
     pub const LARGE_BATCH: &str = "ERR usage: a batch has at most";

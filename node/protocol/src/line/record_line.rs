@@ -157,7 +157,7 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // The block of a dead letter is that of its original.
+        // A dead letter has the header block of its original message.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));

@@ -50,9 +50,9 @@ pub enum WorkReply {
     Found(Whereabouts),
     /// Whether the connection has such a member.
     Holding(bool),
-    /// Whether the connection has got the name. It keeps an earlier one.
+    /// Whether the connection has accepted the name. A connection that already has a name keeps it.
     Named(bool),
-    /// Whether the connections are revoked. They are not before log format 5.
+    /// Whether the connections are revoked. Always false before log format 5.
     Revoked(bool),
 }
 

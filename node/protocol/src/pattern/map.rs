@@ -1,13 +1,13 @@
 //! Finds the patterns that match a name, without visiting the others.
 //!
-//! The *shape* of a pattern says which of its parts are no wildcards. Even many patterns have few shapes. For each shape, a
-//! lookup hashes these parts of the name.
+//! The *shape* of a pattern says which of its parts are literal, not wildcards. Even a large set of patterns has few shapes.
+//! For each shape, a lookup hashes the corresponding parts of the name.
 
 use std::collections::BTreeMap;
 
 use super::{ANY_PART, Pattern, REST};
 
-/// Patterns that differ only behind this many parts are tested one by one.
+/// Patterns that differ only after this many parts are tested one by one.
 const PARTS: usize = 16;
 
 /// One bit for each part that is no wildcard.
@@ -16,7 +16,7 @@ type Shape = u32;
 /// A map from patterns to values.
 #[derive(Clone, Debug)]
 pub struct PatternMap<T> {
-    /// Sorted by shape. Each has its patterns by [`Parts::hash`].
+    /// Sorted by shape. The patterns of each shape are keyed by [`Parts::hash`].
     shapes: Vec<(Shape, ByHash<T>)>,
     /// The number of patterns that have the shape and the hash of an earlier one.
     alike: usize,

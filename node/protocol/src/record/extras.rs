@@ -85,7 +85,7 @@ pub struct Extras {
     pub stream_op: Option<Box<StreamOp>>,
     /// If set, the record is no message but a change to a group of its topic. It needs log format 3.
     pub work_op: Option<Box<WorkOp>>,
-    /// If set, the record is a run of a schedule, or no message but a change to a schedule.
+    /// If set, the record is either the message of a schedule's run, or a change to a schedule.
     pub schedule_op: Option<Box<ScheduleOp>>,
     /// In a dead letter, what else is needed to restore its original. Only the broker reads it. It needs log format 4.
     pub original: Option<Bytes>,
@@ -168,7 +168,8 @@ impl Extras {
         self.stream_message.as_ref()?.imported
     }
 
-    /// Returns whether the record comes from another server or from a backup, so that its time is not that of its entry.
+    /// Returns whether the record comes from another server or from a backup, so that its time differs from its entry's
+    /// time.
     pub fn is_copy(&self) -> bool {
         self.imported().is_some() || self.restored.is_some()
     }

@@ -104,7 +104,7 @@ impl Skimmed {
         Ok(skimmed)
     }
 
-    /// Also returns all records of the batch.
+    /// Skims a batch, and returns it with all its records, undecoded.
     pub fn with_records(bytes: Bytes) -> Result<(Self, Vec<Undecoded>), DecodeError> {
         let (skimmed, reader) = Self::begin(bytes, None)?;
         let mut records = Vec::with_capacity(skimmed.names().len());
@@ -128,7 +128,7 @@ impl Skimmed {
         Ok(read_counted_head(&mut Reader::new(bytes))?.1)
     }
 
-    /// Also returns a reader behind the head.
+    /// Reads the head of a batch. Returns the batch, and a reader positioned after the head.
     fn begin(bytes: Bytes, topic: Option<&str>) -> Result<(Self, Reader), DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let (_, names) = read_head(&mut reader)?;

@@ -272,7 +272,7 @@ pub struct MaxFormat {
 }
 
 impl MaxFormat {
-    /// Returns the format of this version, or that of its `pin`.
+    /// Returns the newest format of this version, or the pinned format if `pin` is set.
     pub fn own(pin: Option<u32>) -> Self {
         let pin = pin.filter(|pin| *pin <= NEWEST_LOG_FORMAT);
         Self {
@@ -294,7 +294,8 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the newest form of frames from which such a version concludes no newer format than this one.
+    /// Returns the highest frame version from which an older node infers at most this log format. Such nodes derive the
+    /// format from the frame version.
     pub fn frames(self) -> u32 {
         match self.format {
             1 => super::FORMAT_2_FRAMES - 1,
@@ -373,7 +374,8 @@ pub enum Request {
     Grants {
         receiver: u64,
     },
-    /// A request for the messages of a NATS consumer, which the leader appends together with the next of them.
+    /// A request for the messages of a NATS consumer. The leader appends the request together with the consumer's next
+    /// message.
     Advance(ForwardRequest),
     /// Takes an `Advance` back.
     Withdraw {
@@ -429,7 +431,7 @@ pub enum Response {
     /// The offset and the attempt of each granted message. `None` if the node has not applied the request, or has
     /// forgotten the result.
     Grants(Option<Vec<(u64, u64)>>),
-    /// Whether the leader has taken an `Advance`, or still had the one to withdraw.
+    /// After `Advance`, whether the leader has accepted it. After `Withdraw`, whether the leader still had the request.
     Advance(bool),
     Hello(Hello),
     History(HistoryReply),

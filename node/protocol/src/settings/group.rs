@@ -41,7 +41,8 @@ settings! {
             help: "Run only the jobs whose keys match this pattern; `>` stands for all jobs",
             error: "the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part",
         },
-        /// Each delay of the backoff is longer by up to this share of it, so that jobs that failed together return apart.
+        /// Each backoff delay is lengthened by up to this fraction, so that jobs that failed together are not retried
+        /// together.
         jitter: Share = Share::ZERO, since 4 => {
             tag: 6, option: "jitter", kind: Kind::Share, needs_manage: false,
             help: "Lengthen each delay of the backoff by up to this share of it, such as `0.25`",
@@ -58,7 +59,8 @@ settings! {
             tag: 8, option: "paused", kind: Kind::Flag,
             help: "Deliver nothing; running jobs end as usual",
         },
-        /// The first so many dot-separated parts of a job's key are its lane. Lanes share the workers. The default is 0.
+        /// The number of leading dot-separated parts of a job's key that form its lane. Lanes share the workers. The default
+        /// is 0.
         lanes: u64 = 0, since 4 => {
             tag: 9, option: "lanes", kind: Kind::Number(Unit::Count, 0..=4),
             help: "Share the workers between lanes: a job's lane is the first N dot-separated parts of its key. 0 for no lanes",

@@ -14,7 +14,7 @@ use crate::{
 
 /// The pattern that stands for all records, also those without a key.
 pub const ALL_KEYS: &str = ">";
-/// Maximum length of a pattern of keys. It is that of a key.
+/// Maximum length of a pattern of keys. It equals the maximum length of a key.
 const MAX_PATTERN_BYTES: usize = 256;
 
 /// What a number counts.
@@ -166,7 +166,7 @@ impl Kind {
         })
     }
 
-    /// Converts a value from its form in the settings to that in a change.
+    /// Converts a value from the form stored in the settings to the form used in a change.
     pub(super) fn as_named(&self, value: Value) -> Value {
         if *self == Self::Keys && value.is_null() {
             ALL_KEYS.into()

@@ -130,8 +130,8 @@ macro_rules! settings {
 
 pub(super) use settings;
 
-/// Returns the newest log format of a table, but at least `newest`. Stops the compiler unless the tags count the rows, and
-/// each row after the first `older` ones has its `since`.
+/// Returns the newest log format of a table, but at least `newest`. Compilation fails unless each row after the first
+/// `older` ones has its position as its tag, and has a `since`.
 pub(super) const fn newest_format(fields: &[Field], older: usize, mut newest: u32) -> u32 {
     let mut at = older;
     while at < fields.len() {

@@ -69,7 +69,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Returns so many deliveries a second.
+    /// Returns a rate of `count` deliveries a second.
     pub fn per_second(count: u64) -> Self {
         Self { count, per_ms: 1_000 }
     }
@@ -92,7 +92,7 @@ pub enum Retention {
     /// Only its limits.
     #[default]
     Limits,
-    /// A record also goes when a group has ended it, no group needs it, and it is older than `keep_done_ms`.
+    /// A record is also deleted when a group has ended it, no group needs it, and it is older than `keep_done_ms`.
     Done,
 }
 

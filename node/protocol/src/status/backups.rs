@@ -19,7 +19,7 @@ impl BackupAges {
     pub const MISSING_MS: u64 = 100 * 365 * 86_400_000;
 }
 
-/// The body of `POST /backup/news`. A time is that of the newest moment that can be restored, in Unix microseconds.
+/// The body of `POST /backup/news`. Each time is the newest moment that can be restored, in Unix microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupNews {
     pub cluster_id: ClusterId,

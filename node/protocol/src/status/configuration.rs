@@ -11,7 +11,7 @@ pub const STATUS_DIFFERENCES: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConfigurationStatus {
-    /// The `retention.max_age` that is in force. `null` means no limit, like in the next field.
+    /// The `retention.max_age` that is in force. Here and in the next field, `null` means no limit.
     pub max_age_ms: Option<u64>,
     pub max_bytes: Option<u64>,
     /// The `limits.max_message` that is in force. The other limits are in `limits`.

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A node's work since its process started. Two of these give the rates and mean durations between them.
+/// A node's work since its process started. The difference between two samples gives the rates and mean durations for that
+/// interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Activity {
@@ -23,13 +24,14 @@ pub struct DurationSum {
     pub sum_us: u64,
 }
 
-/// What the invariant checks need because the fields of a status are read one after the other.
+/// Extra values for the invariant checks, which need them because the fields of a status are not read atomically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Audit {
-    /// The commit index at the moment of `term`, `members` and each `match_index`. `flushed_index` and `tail` are newer.
+    /// The commit index, read together with `term`, `members` and each `match_index`. `flushed_index` and `tail` are read
+    /// later.
     pub commit_index: u64,
-    /// Whether that commit index lies in a single set of voters, the one in `members`.
+    /// Whether the membership at `commit_index` has a single set of voters, the one in `members`.
     pub voters_settled: bool,
     /// The term of the entry at `applied_index`.
     pub applied_term: u64,

@@ -108,7 +108,7 @@ pub const FAULTS_KEY_VARIABLE: &str = "WIBER_FAULTS_KEY";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FaultStatus {
-    /// The faults of its disk and of what it sends. A false clock is in `clock.injected`.
+    /// The faults of the node's disk and outgoing links. An injected clock error is in `clock.injected`.
     pub injected: Vec<Fault>,
     /// The interval of heartbeats, which decides how much delay the cluster tolerates.
     pub heartbeat_ms: u64,

@@ -105,7 +105,8 @@ pub struct Verdict {
     pub outlook: Outlook,
     /// The leader of the newest term, even if no majority answers it.
     pub leader: Option<String>,
-    /// Any this many voters may fail, and the others still store messages, if necessary after an election.
+    /// The number of voters that may fail, in any combination, while the others still store messages, if necessary after an
+    /// election.
     pub may_fail: usize,
     /// The voters whose failure alone would stop the cluster. Empty if it has stopped already.
     pub needed: Vec<String>,
@@ -150,7 +151,8 @@ enum Leadership {
     Hearsay,
 }
 
-/// The troubles that keep a member from answering, from storing messages, and from storing them at once.
+/// These three lists hold the troubles that keep a member from answering, from storing messages, and from storing them
+/// without delay.
 const NO_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
 const NO_WRITE: &[Trouble] = &[
     Trouble::Repairing,
@@ -225,8 +227,8 @@ impl Quorum {
         after
     }
 
-    /// Returns the facts if exactly the nodes that `is_up` selects run, and packets pass from one node to another
-    /// exactly if `passes` says so. Disks and logs stay as they are.
+    /// Returns the facts for a hypothetical situation: `is_up` says which nodes run, and `passes` says whether packets get
+    /// from one node to another. Disks and logs stay as they are.
     #[must_use]
     pub fn supposing(&self, is_up: &dyn Fn(&str) -> bool, passes: &dyn Fn(&str, &str) -> bool) -> Self {
         let mut after = self.clone();
@@ -313,7 +315,7 @@ impl Quorum {
         !failed.contains(&at) && !self.has(at, troubles) && !self.is_cut(leader, at)
     }
 
-    /// Returns whether `leader` and a majority around it have none of the `troubles`.
+    /// Returns whether `leader` reaches a majority whose members, including `leader`, have none of the `troubles`.
     fn gathers(&self, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
         let helps = |at: usize| self.helps(at, leader, troubles, failed);
         let has_majority = |set: &Vec<usize>| set.iter().filter(|at| helps(**at)).count() > set.len() / 2;

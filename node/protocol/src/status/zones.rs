@@ -9,7 +9,7 @@ pub struct ZoneRules {
     /// Such as `2025b`.
     pub version: String,
     pub source: ZoneSource,
-    /// `null` if the machine has no rules, or they name no version.
+    /// `null` if the machine has no time zone rules, or if its rules do not state a version.
     pub machine_version: Option<String>,
     /// The number of schedules in another zone than UTC.
     pub schedules: u64,

@@ -26,7 +26,7 @@ pub const MAX_UNACKNOWLEDGED: usize = 65_536;
 pub enum Imported {
     /// A message that had this age on its arrival.
     Message { age_ms: u64 },
-    /// A deleted message. It takes an offset, because a topic's records in one entry have consecutive ones.
+    /// A deleted message. It uses up an offset, because a topic's records in one entry have consecutive offsets.
     Gap,
 }
 
@@ -34,7 +34,8 @@ pub enum Imported {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ImportOp {
-    /// Begins a pass. The stream must be a copy of the source with this time of creation, or never have had a message.
+    /// Begins a pass. The stream must either be a copy of the same source, identified by its creation time, or never have
+    /// had a message.
     Begin {
         created_us: i64,
     },
@@ -58,7 +59,7 @@ pub enum ImportOp {
     },
 }
 
-/// Where a consumer stands. A pair is the number of a delivery and a sequence.
+/// The position of a consumer. Each pair is (delivery number, stream sequence).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     pub created_us: i64,
@@ -84,7 +85,7 @@ pub struct Unacknowledged {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub stream: String,
-    /// When the source was created, which tells it from other streams of its name.
+    /// The creation time of the source, which distinguishes it from other streams with the same name.
     pub created_us: i64,
     pub step: Step,
 }
@@ -110,7 +111,7 @@ pub enum Step {
     },
     /// The remarks of the answer name the consumers that will repeat acknowledged messages.
     Consumers { consumers: Vec<SourceConsumer> },
-    /// Deletes the durable consumers but these, and ends the pass.
+    /// Deletes all durable consumers except the listed ones, and ends the pass.
     End {
         consumers: Vec<String>,
         last_us: Option<i64>,
@@ -131,12 +132,12 @@ pub struct Message {
 pub struct SourceConsumer {
     pub config: String,
     pub position: Position,
-    /// If set, the source has told only how many messages are unacknowledged. Then all delivered messages above the
-    /// acknowledgement floor count as such.
+    /// If set, the source has reported only the number of unacknowledged messages. All delivered messages above the
+    /// acknowledgement floor then count as unacknowledged.
     pub unacknowledged_count: Option<u64>,
 }
 
-/// The copy after a step.
+/// The state of the copied stream after a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     pub last: u64,

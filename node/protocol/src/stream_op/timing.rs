@@ -5,8 +5,8 @@ use crate::codec::Compact;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     pub life: Life,
-    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. With `fulfils`, it is the next time
-    /// of that schedule. Otherwise the message is a schedule itself.
+    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. If `fulfils` is set, this is the
+    /// next due time of the fulfilled schedule. Otherwise the message is a schedule itself.
     pub due_us: Option<i64>,
     /// The subject of a schedule that is deleted when this message is stored.
     pub ends_schedule: Option<String>,
@@ -19,7 +19,7 @@ pub enum Life {
     /// By the rules of its topic.
     #[default]
     Plain,
-    /// Its time to live deletes no older record of its key.
+    /// When the record's time to live ends, older records of its key are not deleted with it.
     Alone,
     /// Like `Alone`, and no marker follows it.
     Marker,
@@ -39,7 +39,7 @@ pub enum LeaderTaskKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
     pub kind: LeaderTaskKind,
-    /// The offset of a schedule, or else `serial`.
+    /// For a schedule, its offset. For any other task, the same as `serial`.
     pub number: u64,
     /// No other leader task ever has this number.
     pub serial: u64,

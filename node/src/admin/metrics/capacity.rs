@@ -50,7 +50,7 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             u8::from(status.storage.filling.is_some()),
         );
     }
-    // These are not among `wiber_limit_used`, because an alert watches that.
+    // Ended jobs are left out of `wiber_limit_used`, because an alert watches that metric.
     if let Some(ended) = status.ended_jobs {
         let help = "The ended jobs and results that the cluster keeps.";
         page.single(Kind::Gauge, "wiber_ended_jobs", help, ended.used);

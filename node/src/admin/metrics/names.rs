@@ -1,4 +1,4 @@
-//! The metrics for each name of job. They are replicated, so every node reports the same.
+//! The metrics per job name. The counts are replicated, so every node reports the same values.
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ pub(crate) fn render_names(page: &mut Page, queues: &[QueueTotals]) {
     }
 }
 
-/// The names without room have a label of their own, because a job could have any name that stood for them.
+/// Job names beyond the limit are reported under a separate label, because any placeholder name could also be a real job's
+/// name.
 fn rows(queues: &[QueueTotals]) -> impl Iterator<Item = (Labels<'_>, &NameTotals)> {
     queues.iter().flat_map(|of| {
         of.names.iter().map(|(name, totals)| {

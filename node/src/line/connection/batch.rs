@@ -127,7 +127,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Answers the `BATCH` line of the open batch now, because the client may wait for that.
+    /// Answers the `BATCH` line of the open batch now, because the client may be waiting for the answer.
     pub(super) async fn announce_batch(&mut self) -> Option<()> {
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.is_announced) else {
             return Some(());

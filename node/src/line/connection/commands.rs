@@ -80,7 +80,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Waits for the earlier commands that `command` must not overtake, and submits the records that must not go with it.
+    /// Waits for the earlier commands that `command` must not overtake. Submits the collected records if they must not share
+    /// a submission with `command`.
     pub(super) async fn await_turn(&mut self, command: &Command<'_>) -> Option<()> {
         if self.batch.is_some() {
             return Some(());
@@ -114,7 +115,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The body of an invalid message must not be read as commands. If its length is unknown, this closes the connection.
+    /// Refuses an invalid message and skips its body, which must not be read as commands. Closes the connection if the
+    /// body's length is unknown.
     pub(super) async fn refuse_message(&mut self, wrong: PublishError, lines: &mut LineSplitter) -> Next {
         let Some(bytes) = wrong.body_bytes else {
             return self.give_up(wrong.error).await;
@@ -129,7 +131,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Notes the effect of the last command. If that is still in the writer, it belongs to the next reply.
+    /// Notes the effect of the last command. If the command is still in the writer, its effect belongs to the next reply.
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
@@ -320,7 +322,8 @@ impl Reader<'_> {
         self.reply(PendingReply::Command(text.into())).await
     }
 
-    /// Waits until the responder has answered all earlier commands. It has when it has taken an empty reply.
+    /// Waits until the responder has answered all earlier commands, by queueing an empty reply and waiting until the
+    /// responder takes it.
     pub(super) async fn await_answers(&mut self) -> Option<()> {
         self.reply(PendingReply::Line(Vec::new())).await?;
         self.replies.reserve_many(PENDING_REPLIES).await.ok().map(drop)
@@ -366,8 +369,9 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether the writer may keep its records for `command`. Batches go apart from other writes: a full disk refuses a
-/// submission as a whole, and must not refuse an acknowledgement for a batch beside it.
+/// Returns whether `command` may share a submission with the records in the writer. Batches are submitted separately from
+/// other writes: a full disk refuses a submission as a whole, and an acknowledgement must not be refused because of a batch
+/// in the same submission.
 fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
         Command::Work(WorkCommand {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
-/// Returns the released command that takes the same place in the order of a connection.
+/// Returns the released command whose ordering rules on a connection also apply to `write`.
 fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
     let work = |topic, request| {
         Command::Work(WorkCommand {

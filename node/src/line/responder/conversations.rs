@@ -12,7 +12,8 @@ use crate::line::{
     subscription::Subscription,
 };
 
-/// The name of a connection's one watch among its subscriptions. No topic has it, because of the spaces.
+/// The subscription name of a connection's single conversation watch. It contains spaces, so it cannot collide with a topic
+/// name.
 const WATCH: &str = "a person's conversations";
 
 impl Responder<'_> {

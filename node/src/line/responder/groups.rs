@@ -145,7 +145,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// A member's nacks, drains and leaves are answered before their commit. This waits for it, after sending the answers.
+    /// Sends the pending answers, and then waits until this connection's nacks, drains and leaves are committed. Those
+    /// commands are answered before their commit.
     pub(super) async fn await_member_changes(&mut self) -> Result<(), Disconnected> {
         if std::mem::take(&mut self.has_member_changes) {
             Box::pin(self.wait(self.session.await_member_changes())).await?;
@@ -185,7 +186,8 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // Reading a job takes one turn. The answer before it waits for that, so that both go out in one write.
+        // Reading a job takes one turn of the scheduler. Hold back the previous answer for that turn, so that the answer and
+        // the job go out in one write.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;
         }

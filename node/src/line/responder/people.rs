@@ -12,7 +12,7 @@ use crate::line::{
     subscription::Subscription,
 };
 
-/// The name of the listener among a connection's subscriptions. No topic has it, because of the spaces.
+/// The subscription name of a connection's listener. It contains spaces, so it cannot collide with a topic name.
 const LISTENER: &str = "presence and typing";
 
 impl Responder<'_> {

@@ -109,7 +109,7 @@ impl Responder<'_> {
         messages: &[CommittedRecord<'_>],
         forwarded: bool,
     ) {
-        // The first message with a refusal of its own is the cause, if the step has no other.
+        // Unless the step was refused for another reason, the cause is the first message with a refusal of its own.
         let cause = messages.iter().position(|(_, of_message)| is_cause(*of_message));
         let position = match (outcome, cause) {
             (PublishOutcome::Published { .. }, _) => {
@@ -157,7 +157,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Returns false for a refusal that any message can get.
+    /// Writes the answer to an enqueue. Returns false, and writes nothing, for a refusal that is not specific to jobs.
     fn answer_enqueue(&mut self, queue: &str, id: &str, outcome: PublishOutcome) -> bool {
         match (self.session.enqueued(queue, id, outcome), outcome) {
             (Some(job), _) => JobReply::Enqueued(job).write(&mut self.out),
@@ -177,7 +177,7 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // A job with `--sole` counts as a publish, but has these refusals of a job.
+        // A job with `--sole` counts as a publish, but can get these job-specific refusals.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)

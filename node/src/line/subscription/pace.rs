@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Only this many busy subscriptions run before the node's other tasks do. A commit passes through a dozen tasks, and each would
-/// otherwise wait for all subscriptions.
+/// Maximum number of busy subscriptions that run before the node's other tasks get a turn. A commit passes through a dozen
+/// tasks, and each task would otherwise wait for all subscriptions.
 pub(in crate::line) const AT_ONCE: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// A shorter pause is skipped.
@@ -23,7 +23,7 @@ pub(in crate::line) struct Pace {
 }
 
 impl Pace {
-    /// Returns the pause after a page. `counted_in` is the subscription's note of the last period that has counted it.
+    /// Returns the pause after a page. `counted_in` stores the last period in which this subscription was counted as busy.
     pub(super) fn after_page(&mut self, counted_in: &mut Option<Instant>, now: Instant) -> Option<Duration> {
         let age = self.began.map_or(Duration::MAX, |began| now - began);
         if age >= PERIOD {

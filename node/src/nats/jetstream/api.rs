@@ -1,4 +1,4 @@
-//! Answers the requests to `$JS.API.…`. This node has caught up with the leader before, so every answer is current.
+//! Answers the requests to `$JS.API.…`. This node catches up with the leader first, so every answer is current.
 
 mod consumers;
 mod gets;
@@ -111,7 +111,7 @@ impl Call {
         };
         let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
         let allowed = match session.consumer(stream, name) {
-            // Such a pull goes by the current filters, which this node may not know yet.
+            // This kind of pull is checked against the current filters, which this node may not know yet.
             Err(Forbidden::Subjects { .. }) if stage != CallStage::Current && does_not_wait() => {
                 return false;
             }
@@ -122,7 +122,8 @@ impl Call {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // The end of a pull with `no_wait` says that there are no more messages. If there are some, their commit confirms it.
+            // Ending a `no_wait` pull tells the client that there are no more messages, so this node must be current. If
+            // there are messages, the commit of their delivery confirms that it is.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),

@@ -1,5 +1,6 @@
-//! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements. Its later ones wait for the request (`order.rs`).
+//! Submits the records of one connection in order, and answers its records and requests in order. So a request sees the
+//! effect of the client's earlier messages and acknowledgements. Later messages and acknowledgements wait for the request
+//! (`order.rs`).
 //!
 //! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
@@ -74,7 +75,7 @@ async fn submit(
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
                 Some(Started::Batch(submitted, steps.note_submitted()))
             }
-            // The request for more messages can then share a commit with the acknowledgements before it.
+            // Handle a pull at once if possible, so that it can share a commit with the acknowledgements before it.
             QueuedRequest::Call(call)
                 if !unanswered.has_change() && call.pull(jetstream, session, CallStage::Arrived) =>
             {

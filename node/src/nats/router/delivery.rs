@@ -18,7 +18,7 @@ struct Receivers<'a> {
     clients: Vec<Key>,
     /// Each node, with the queue groups that it must serve.
     nodes: Vec<(RaftId, Vec<&'a str>)>,
-    /// Whether a receiver is no observer.
+    /// Whether at least one receiver is not an observer.
     is_wanted: bool,
 }
 

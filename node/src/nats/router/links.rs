@@ -7,8 +7,8 @@ use wiber_protocol::{ids::RaftId, pattern::Pattern};
 use super::{ConnectionId, Router, Subscribers};
 use crate::nats::outbox::Outbox;
 
-/// While another node has a larger backlog, messages for it are dropped. Changes of subscriptions must not be dropped,
-/// so at twice this size the connection is closed, and the next one repeats all subscriptions.
+/// Messages for another node are dropped while its backlog exceeds this size. Changes of subscriptions must not be dropped,
+/// so at twice this size the connection is closed, and the next connection resends all subscriptions.
 pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 
 pub(super) struct Link {

@@ -139,7 +139,7 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // A retry can have held the job again since the leader found it due.
+            // A retry may have put the job on hold again after the leader found it due.
             let is_held = |due| due == Due::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))

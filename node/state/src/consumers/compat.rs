@@ -47,8 +47,8 @@ impl FormatRules {
         }
     }
 
-    /// Whether a consumer counts its jobs by state. Also stands for two other changes of log format 4, which adds lanes
-    /// and ends a group's pending jobs when their records are deleted.
+    /// Whether a consumer counts its jobs by state. This flag also covers two other changes of log format 4: consumers can
+    /// have lanes, and a group's pending jobs end when their records are deleted.
     pub(crate) fn counts_jobs(self) -> bool {
         self >= Self::Format4
     }
@@ -136,7 +136,7 @@ impl FormatRules {
         self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
     }
 
-    /// Whether a redriven job keeps its receipt when a full disk excuses its first attempt.
+    /// Whether a redriven job keeps its receipt when its first attempt is not counted because of a full disk.
     pub(crate) fn keeps_excused_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }

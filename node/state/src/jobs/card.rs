@@ -123,8 +123,8 @@ pub enum StoredResult {
     Released(u64),
     /// `results.<queue>` had no room for the result.
     NoRoom,
-    /// Like `Note`, for a result of no bytes. Any other note of no bytes only says why its result is missing. Cards
-    /// have this variant from log format 6 on.
+    /// Like `Note`, for a result that is really empty. Otherwise, a note with an empty body only says why the result is
+    /// missing. Cards have this variant from log format 6 on.
     EmptyNote(u64),
 }
 

@@ -49,12 +49,12 @@ pub(crate) struct Join {
 /// What a join stores only from log format 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// The cluster time at which a child has last ended.
+    /// The cluster time of the most recent end of a child.
     pub date_ms: Option<u64>,
-    /// Whether the parent's last attempt has failed because of these children. After a retry, this stays set until the
-    /// parent has listed them again.
+    /// Whether the parent's last attempt failed because of this join's children. After a retry, the flag stays set until the
+    /// parent has listed the children again.
     pub is_blamed: bool,
-    /// Whether the parent was retried since these children ended, and that retry has not renewed them.
+    /// Whether the parent was retried after this join's children ended, and the retry has not renewed the children yet.
     pub is_retry_due: bool,
 }
 
@@ -97,7 +97,7 @@ wire! { Compact:
     struct JoinTask { next, due_ms }
 }
 
-/// The flag for [`Child::is_keyless`], above the bits of the print.
+/// The flag for [`Child::is_keyless`]. It is encoded in the bit above the child's 32-bit `print`.
 const IS_KEYLESS: u64 = 1 << u32::BITS;
 
 impl Wire for Child {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::{State, Topic};
 
 impl State {
-    /// Returns the topics whose start has moved in the entry `from` or later, except by the cluster's retention. A topic can
-    /// occur several times. Returns `None` if that entry is too old.
+    /// Returns the topics whose start offset has moved in the log entry `from` or later, not counting moves by the cluster's
+    /// retention. A topic can occur several times. Returns `None` if `from` is too old.
     pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         self.topics.trims.since(from, self.next_index())
     }

@@ -140,8 +140,8 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // No downtime is counted in the two remaining cases. Either there is no earlier lead to compare with. Or
-            // the earlier lead came from an unsynchronised clock in this term, so any change is only that clock's
+            // No downtime is counted in the two remaining cases: there is no earlier lead to compare with, or the earlier
+            // lead came from an unsynchronised clock in this term. In the second case, any change is only that clock's
             // error.
             _ => {}
         }

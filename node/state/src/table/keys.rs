@@ -38,7 +38,8 @@ impl Versions {
             .push([std::mem::replace(&mut self.newest, offset)]);
     }
 
-    /// Removes an offset. If it is the only offset, keeps it and returns false, so that the caller removes the whole entry.
+    /// Removes an offset. If the key has no other offset, changes nothing and returns false. The caller must then remove the
+    /// whole key.
     pub(super) fn remove(&mut self, mut offset: u64) -> bool {
         let Some(older) = &mut self.older else {
             return false;

@@ -1,4 +1,4 @@
-//! A job's *delivery terms*: its own options that affect when and how often it is delivered.
+//! A job's *delivery terms*: the per-job options that affect when and how often the job is delivered.
 
 use std::num::NonZeroU32;
 
@@ -21,7 +21,7 @@ pub struct DeliveryTerms {
 }
 
 impl DeliveryTerms {
-    /// The default terms: priority 0 and no limit of the job's own. All jobs before log format 5 have them.
+    /// The default terms: priority 0 and no per-job limit of attempts. All jobs before log format 5 have these terms.
     pub const NONE: Self = Self {
         priority: 0,
         max_attempts: None,

@@ -44,8 +44,8 @@ pub(crate) struct DeletionCounts {
     /// The next offset that the cursor visits. The cursor passes over an ended record that another consumer still
     /// needs. Such a record is deleted when its last consumer is done.
     cursor: u64,
-    /// A lower bound for the end time of the cursor's next record, by the replicated clock. That record may be deleted
-    /// `keep_done_ms` later.
+    /// The earliest time at which the job of the cursor's next record can have ended, by the replicated clock. The record
+    /// may be deleted `keep_done_ms` after its job ended.
     next_ms: Option<u64>,
     /// The records below this offset count as old, even before `keep_done_ms` has passed.
     hurry_below: u64,

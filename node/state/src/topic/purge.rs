@@ -80,7 +80,7 @@ impl Purge {
 }
 
 impl Topic {
-    /// Returns how many records the purge will delete, if that is known without a visit to each key.
+    /// Returns how many records the purge will delete, or `None` if counting them would require visiting each key.
     pub(crate) fn count_purged(&self, purge: &Purge) -> Option<u64> {
         let selected = match &purge.keys {
             Keys::All => self.count(0..purge.before),

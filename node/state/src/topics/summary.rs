@@ -64,7 +64,7 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
-        // Unlike notes, read markers count, because versions without them count their records, too.
+        // Notes do not count. Read markers do, because older versions that do not know read markers count their records too.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

@@ -53,7 +53,7 @@ impl Log {
         drop(self.inner.on_damage.set(wake));
     }
 
-    /// Returns the error of a read that has found damage, until [`Log::find_gaps`] finds the segment intact.
+    /// Returns the error of a read that found damage. The error is kept until [`Log::find_gaps`] finds the segment intact.
     pub fn damage(&self) -> Option<String> {
         let locked = self.inner.shared.lock();
         locked
@@ -77,7 +77,8 @@ impl Log {
                 segment_path(&self.inner.dir, segment.base_index)
             })
         };
-        // A start has ways out that a running node lacks, so the next one must check this segment.
+        // Delete the summary, so that the next start checks this segment. A starting node has more ways to handle damage
+        // than a running node.
         if let Some(path) = newly_suspect.filter(|_| self.inner.options.unchecked_below.is_some())
             && let Err(error) = summary::remove(&*self.inner.disk, &path)
         {
@@ -89,8 +90,8 @@ impl Log {
         io::Error::new(error.kind(), SuspectSegment(error))
     }
 
-    /// Checks about `max_bytes` of flushed entries from the index `from` on, in the files. Damage shows in
-    /// [`Log::damage`], and the next index is then in the following segment. May block.
+    /// Checks about `max_bytes` of flushed entries in the files, from the index `from` on. If it finds damage,
+    /// [`Log::damage`] reports it, and the returned next index is in the following segment. May block.
     pub fn scrub(&self, from: u64, max_bytes: usize) -> Scrubbed {
         let (generation, from, segment) = {
             let state = &self.inner.shared.lock().state;
@@ -170,7 +171,7 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // The new points lead readers past damage in purged entries.
+                // The new points of the sparse index let readers skip damage in purged entries.
                 known.add_points_of(&scanned);
             }
         }

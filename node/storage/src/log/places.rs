@@ -1,4 +1,4 @@
-//! Reads parts of entries at known places in the files, for a caller that keeps positions and checksums of its own.
+//! Reads parts of entries at known positions in the files. The caller stores the positions and checksums itself.
 
 use std::{io, ops::Range};
 
@@ -56,8 +56,8 @@ impl Log {
         })
     }
 
-    /// Reads a range of an entry's bytes, which the caller must compare with a checksum of its own. May block. After `None` or
-    /// wrong bytes, [`Self::read`] gives the entry or the error.
+    /// Reads a range of an entry's bytes. The caller must verify them with its own checksum. If the result is `None` or the
+    /// checksum is wrong, call [`Self::read`] to get the entry or the error. May block.
     pub fn read_unchecked(&self, index: u64, bytes: Range<usize>) -> Option<Bytes> {
         let read = |file: &dyn DiskFile, range: FrameRange<'_>| {
             read_within(file, find_start_of(file, range, index)?, bytes)
@@ -65,7 +65,7 @@ impl Log {
         self.in_file(index, read).ok()
     }
 
-    /// Like [`Self::read_unchecked`], but reads only these bytes, and from memory if they are there.
+    /// Like [`Self::read_unchecked`], but reads only the requested bytes. Reads from memory if possible.
     pub fn read_unchecked_at(&self, place: FramePosition, bytes: Range<usize>) -> io::Result<Bytes> {
         let hot = self.read_hot(place.index, place.index + 1, 0);
         if let Some(found) = hot.as_ref().and_then(|hot| hot.first()?.bytes.get(bytes.clone())) {

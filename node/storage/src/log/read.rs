@@ -26,7 +26,8 @@ impl Log {
         self.read_wanted(WantedEntries::range(from, to), max_bytes)
     }
 
-    /// Like [`Self::read`] for the entries with these rising indexes. Those that lie close together share a read of the file.
+    /// Like [`Self::read`], but reads the entries at `indexes`, which must be ascending. Entries that are close together
+    /// share one file read.
     pub fn read_listed(&self, indexes: &[u64], max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
         let Some((&from, last)) = indexes.first().zip(indexes.last()) else {
             return Ok(Vec::new());
@@ -79,7 +80,7 @@ impl Log {
         }
     }
 
-    /// Takes the first wanted entries from memory, or from one stretch of a file.
+    /// Reads the first part of the wanted entries, from memory or from one contiguous range of a file.
     fn read_part(
         &self,
         generation: u64,

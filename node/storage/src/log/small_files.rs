@@ -1,7 +1,7 @@
-//! Finds damage in the vote, the start, the commit position and the summaries, and writes them again from memory.
+//! Finds damage in the vote, the log's start, the commit position and the summaries, and rewrites them from memory.
 //!
-//! The caller's thread reads the disk. The writer then decides from the page cache, because only it knows what a file
-//! must contain at that moment.
+//! The caller's thread reads each file from disk into the page cache. The writer then checks the cached content, because
+//! only the writer knows what the file must contain at that moment.
 
 use std::{path::Path, sync::Arc};
 
@@ -19,11 +19,11 @@ use crate::{
 };
 
 impl Log {
-    /// Checks the summary of the segment that begins at the index `segment`, or else the files with slots. Adds what was damaged
-    /// to `found` before it calls `done`. May block.
+    /// Checks the summary of the segment that begins at the index `segment`. If `segment` is `None`, checks the files of the
+    /// vote, the log's start and the commit position. Adds the damaged files to `found` before it calls `done`. May block.
     pub fn scrub_small_files(&self, segment: Option<u64>, found: Arc<Mutex<Vec<FileDamage>>>, done: Done) {
         let (disk, dir) = (&*self.inner.disk, &self.inner.dir);
-        // The writer meets the same error, and takes it for damage.
+        // Ignore errors here. The writer gets the same error, and treats it as damage.
         let fetch = |path: &Path| {
             drop(
                 disk.open(path)
@@ -82,7 +82,7 @@ impl Writer {
         if summary::pairs(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // A start can do without a summary, so a failed write is not reported as lasting damage.
+        // The log can be opened without a summary, so a failed write is not reported as lasting damage.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

@@ -13,9 +13,9 @@ use crate::{
 /// The reserved disk space of a log, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Reserved {
-    /// What was left at the last check.
+    /// The reserved space that was left at the last check.
     pub spare_bytes: u64,
-    /// The disk is full while less than this is left.
+    /// The disk counts as full while less reserved space than this is left.
     pub wanted_bytes: u64,
     /// The part of `wanted_bytes` that copies may still use.
     pub unspent_bytes: u64,
@@ -25,7 +25,7 @@ pub struct Reserved {
     pub copied_bytes: u64,
 }
 
-/// Keeps the log from reserving more disk space, until it is dropped. See [`Log::lend`].
+/// A guard that keeps the log from reserving more disk space. Drop it to end the loan. See [`Log::lend`].
 pub struct ReserveLoan(Arc<Shared>);
 
 impl Drop for ReserveLoan {
@@ -66,12 +66,12 @@ impl Log {
         }
     }
 
-    /// Notes that the next `bytes` are copies, after which as many bytes of old files can be deleted.
+    /// Notes that the next `bytes` bytes are copies. Once they are written, the same amount of old files can be deleted.
     pub fn note_copy(&self, bytes: u64) {
         self.inner.shared.lock().demand.copied_bytes += bytes;
     }
 
-    /// Gives up to `bytes` of the reserved space to another file. `done` is called when they are free.
+    /// Releases up to `bytes` of the reserved space for use by another file. `done` is called when the space is free.
     pub fn lend(&self, bytes: u64, done: Done) -> ReserveLoan {
         self.inner.shared.lock().demand.loans += 1;
         self.command(done, |_, done| Task::Lend { bytes, done });
@@ -94,7 +94,7 @@ impl Log {
         }
     }
 
-    /// Measures the file system with the log. Blocks.
+    /// Measures the file system that contains the log. Blocks.
     pub fn disk_size(&self) -> io::Result<DiskSize> {
         self.inner.disk.size(&self.inner.dir)
     }
@@ -104,7 +104,7 @@ impl Log {
         self.bytes_before(u64::MAX)
     }
 
-    /// Returns about how many bytes of the files have entries that are purged.
+    /// Estimates how many bytes of the files belong to purged entries.
     pub fn purged_bytes(&self) -> u64 {
         self.bytes_before(self.purged().map_or(0, |(_, index)| index + 1))
     }

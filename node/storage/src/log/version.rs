@@ -1,7 +1,7 @@
 //! Raises the version of a log's files, so that programs that cannot read its new entries refuse the whole folder.
 //!
-//! The file `start` decides the version. Segments alone could not: a truncation deletes the newest ones, and a full disk
-//! has no space for a new one.
+//! The file `start` determines the version. Storing the version only in segments would not work: a truncation deletes the
+//! newest segments, and a full disk has no space for a new one.
 
 use super::Log;
 use crate::{
@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl Log {
-    /// Gives the log at least this version for ever. It is on disk before any later append, and before `done` gets `Ok`.
+    /// Permanently raises the log's version to at least `version`. The version is on disk before any later append, and
+    /// before `done` gets `Ok`.
     ///
     /// # Panics
     /// If this program could not open a log of that version.
@@ -35,7 +36,7 @@ impl Log {
 impl Writer {
     pub(crate) fn raise_version(&mut self, version: u32) -> Result<(), Failure> {
         let before = std::mem::replace(&mut self.start_slots.version, version);
-        // Both slots, so that damage to one does not bring the old version back.
+        // Write both slots, so that damage to one slot does not bring the old version back.
         self.save_start(self.start)?;
         self.save_start(self.start)?;
         // The successor of an empty segment would have the same file name.

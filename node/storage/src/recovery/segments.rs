@@ -1,4 +1,4 @@
-//! Scans the segments of a log that is being opened, and tells an incomplete last write from damage.
+//! Scans the segments of a log that is being opened, and distinguishes an incomplete last write from damage.
 
 use std::path::Path;
 
@@ -33,7 +33,7 @@ pub(super) struct Examiner<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Torn {
     pub(super) base: u64,
-    /// Whether the file is longer than a header. Then its header was durable once.
+    /// Whether the file is longer than a header. If so, its header had already been flushed.
     had_frames: bool,
 }
 
@@ -64,7 +64,8 @@ impl Examiner<'_> {
         Ok(frame.is_none().then_some(Torn { base, had_frames }))
     }
 
-    /// Scans the segments in `bases`, and checks that no entry is missing. `torn` follows them.
+    /// Scans the segments in `bases`, and checks that no entry is missing. `torn` is the incomplete segment after them, if
+    /// any.
     pub(super) fn examine(&self, bases: &[u64], torn: Option<Torn>) -> Result<Examined, OpenError> {
         let (mut segments, mut terms) = (Vec::<Segment>::new(), TermRuns::default());
         let mut unsummarised = Vec::new();
@@ -195,7 +196,8 @@ impl Examiner<'_> {
         Err(self.damage(&path, 0, mismatch, before.map(|(segment, _)| segment), gap))
     }
 
-    /// Checks that a segment has all entries that later frames, or the segment that starts at `next`, show to be flushed.
+    /// Checks that a segment has all entries that are known to have been flushed. The evidence comes from later frames, or
+    /// from the segment that starts at `next`.
     fn check_end(
         &self,
         segment: &Segment,
@@ -221,7 +223,7 @@ impl Examiner<'_> {
         Err(self.damaged_end(segment, scanned, window, mismatch, end))
     }
 
-    /// Checks that the last segment has all entries that the other files show to be flushed.
+    /// Checks that the last segment has all entries that were flushed according to the other files.
     fn check_durable(
         &self,
         segment: &Segment,

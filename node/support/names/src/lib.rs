@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const SLOW: Duration = Duration::from_secs(1);
 /// The time after which the next address is tried as well (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(150);
-/// At this number of names, those without a running lookup are forgotten.
+/// Maximum number of cached names. At this limit, the names without a running lookup are forgotten.
 const MAX_NAMES: usize = 256;
 
 /// [`known`] repeats a lookup after this time.
@@ -47,7 +47,7 @@ struct Name {
 }
 
 impl Name {
-    /// Stores the result of a lookup. Logs a problem when it begins.
+    /// Stores the result of a lookup. Logs a lasting problem only when it first appears.
     fn finish(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>, time: Duration) {
         let error = found.map(|found| self.addresses = found).err();
         let error = error.map(|error| format!("DNS has no address for {host}: {error}"));
@@ -72,7 +72,8 @@ pub fn is_awaited(host: &str) -> bool {
         .is_some_and(|name| is_awaited(&name.borrow()))
 }
 
-/// Returns the addresses that `host` had last, with the port 0. Never waits: old ones are looked up in the background.
+/// Returns the last known addresses of `host`, with the port 0. Never waits: outdated addresses are refreshed in the
+/// background.
 pub fn known(host: &str) -> Vec<SocketAddr> {
     if let Ok(ip) = host.parse() {
         return vec![SocketAddr::new(ip, 0)];
@@ -91,7 +92,8 @@ pub fn known(host: &str) -> Vec<SocketAddr> {
     addresses
 }
 
-/// The first lookups of some hosts. A program waits for them, so that they do not use up its short timeouts.
+/// The first DNS lookups of some hosts. A program waits for these lookups first, so that they do not use up the short
+/// timeouts of its requests.
 #[derive(Debug)]
 pub struct Lookups<'a> {
     pending: Vec<&'a str>,
@@ -108,7 +110,8 @@ impl<'a> Lookups<'a> {
         }
     }
 
-    /// Once a host has an address, the others get only `grace` more.
+    /// Returns whether to stop waiting. Once one host has an address, the wait for the other hosts lasts at most `grace`
+    /// longer.
     fn are_over(&mut self, grace: Duration) -> bool {
         self.pending.retain(|host| {
             let is_known = !known(host).is_empty();
@@ -120,7 +123,7 @@ impl<'a> Lookups<'a> {
         self.pending.is_empty() || self.since.elapsed() >= self.longest
     }
 
-    /// Waits for the lookups, but not for one that takes much longer than another.
+    /// Waits for the lookups. Stops waiting for a lookup that takes much longer than the fastest successful one.
     pub async fn wait(mut self) {
         while !self.are_over(SLOW) {
             tokio::time::sleep(POLL).await;
@@ -160,7 +163,7 @@ fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Nam
     let name = names.entry(host.to_owned()).or_default();
     if name.send_if_modified(|name| !std::mem::replace(&mut name.is_pending, true)) {
         let (host, sender) = (host.to_owned(), name.clone());
-        // A runtime that shuts down would wait for one of its blocking tasks.
+        // Use a separate thread, because a Tokio runtime waits for its blocking tasks when it shuts down.
         let started = std::thread::Builder::new()
             .name("lookup".to_owned())
             .spawn(move || {
@@ -216,7 +219,7 @@ async fn connect_to_any(host: &str, port: u16) -> io::Result<TcpStream> {
     .await
 }
 
-/// Starts each attempt when an earlier one has failed, or has had its head start.
+/// Starts the next attempt when an earlier attempt has failed, or has run for `HEAD_START`.
 async fn first_success<T>(
     mut attempts: impl Iterator<Item: Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {

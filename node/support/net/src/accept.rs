@@ -61,8 +61,8 @@ impl Slot {
 }
 
 impl Acceptor {
-    /// Creates an acceptor that allows `limit` open connections and stops when `stop` is cancelled. A client that
-    /// reads nothing for [`keepalive::SILENCE`] while data waits for it loses its connection.
+    /// Creates an acceptor that allows `limit` open connections and stops when `stop` is cancelled. A client loses its
+    /// connection if it leaves pending data unread for [`keepalive::SILENCE`].
     pub fn new(
         listener: impl Into<Listener>,
         limit: usize,
@@ -81,7 +81,8 @@ impl Acceptor {
         }
     }
 
-    /// Lets clients stop reading for any time. The caller must then close a connection when [`Slot::vanished`] returns.
+    /// Lets clients pause reading for an unlimited time. The caller must then close a connection when [`Slot::vanished`]
+    /// returns.
     #[must_use]
     pub fn allowing_pauses(mut self, watch: Arc<Watch>) -> Self {
         if cfg!(target_os = "linux") {

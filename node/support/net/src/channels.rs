@@ -1,11 +1,11 @@
-//! Many connections of the line protocol, the *channels*, on one TCP connection. A gateway needs a connection for each
-//! waiting client, and would run out of file descriptors.
+//! Carries many connections of the line protocol, the *channels*, on one TCP connection. A gateway needs a connection for
+//! each waiting client, and would otherwise run out of file descriptors.
 //!
-//! The client sends [`REQUEST`] as its first line and waits for [`ACCEPTED`]. From then on both sides send frames: a kind
-//! (1 byte), a channel (8) and a number (4), in network byte order. Only the client opens channels.
+//! The client sends [`REQUEST`] as its first line and waits for [`ACCEPTED`]. From then on both sides send frames: a kind (1
+//! byte), a channel (8) and a number (4), in network byte order. Only the client opens channels.
 //!
-//! A side sends one data frame for each grant, and a reader grants only what it has a buffer for. So a channel that
-//! nobody reads delays no other channel, and holds no more memory than its reader has offered.
+//! A *grant* allows the other side to send one data frame. A reader grants only as many bytes as it can buffer. So a channel
+//! that nobody reads delays no other channel, and holds no more memory than its reader has offered.
 
 mod channel;
 #[cfg(test)]
@@ -33,7 +33,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout grows by this much for each channel, because one message can wake them all before the ping is answered.
 const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 
-/// The client's side of a connection. The connection ends when it fails, or has been silent without channels.
+/// The client's side of a connection. The connection ends when it fails, or when it is idle and has no channels.
 #[derive(Clone)]
 pub struct Opener(Arc<Shared>);
 
@@ -63,7 +63,7 @@ pub async fn serve(
     run(Arc::default(), input, output, Some(&mut accept)).await;
 }
 
-/// Takes the channels that a client opens. `None` on the client's side.
+/// The callback that receives each channel that a client opens. `None` on the client's side.
 type Accept<'a> = Option<&'a mut (dyn FnMut(Channel) + Send)>;
 
 /// Ends all channels when it is dropped.

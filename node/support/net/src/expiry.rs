@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wiber_tls::Expiry;
 
-/// The pause between two looks. A reload may have brought other certificates.
+/// The interval between two checks. A reload may have replaced the certificates in between.
 const PERIOD: Duration = Duration::from_mins(1);
 
 /// Returns the warnings about the certificates of `owner`.
@@ -20,7 +20,7 @@ pub fn earliest_s(expiries: &[Expiry]) -> Option<u64> {
     expiries.iter().map(|expiry| expiry.at_s).min()
 }
 
-/// Gives each new warning to `report`, and so repeats it once a day. Runs forever.
+/// Passes each new warning to `report`. A warning's text changes daily, so it is reported once a day. Runs forever.
 pub async fn watch(warnings: impl Fn() -> Vec<String>, report: fn(&str)) {
     let mut reported = Vec::new();
     loop {

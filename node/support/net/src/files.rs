@@ -1,6 +1,7 @@
 //! Notices when files with settings or secrets change.
 //!
-//! It compares their contents and times. Events of the file system would miss a link that is swapped further up in the path.
+//! This module polls the files' contents and change times. File system events would not report a swapped symbolic link in a
+//! parent folder.
 
 use std::{
     fs, io,
@@ -10,12 +11,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// The pause between two looks. Files count when two looks find the same, because they are written in several steps.
+/// The interval between two checks. Files may be written in several steps, so a change is applied only when two consecutive
+/// checks give the same result.
 const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) const NOTICED_WITHIN: Duration = PERIOD.saturating_mul(5);
 
-/// Starts a thread that calls `apply` once at the start, after each change of the files, and while it fails. `report` gets each
-/// new error. Does nothing if one of the files is a pipe, which can be read only once.
+/// Starts a thread that calls `apply` once at the start and after each change of the files. A failed call is retried until
+/// it succeeds. `report` gets each new error. Does nothing if one of the files is a pipe, which can be read only once.
 pub fn follow(
     paths: impl Fn() -> Vec<PathBuf> + Send + 'static,
     apply: impl Fn() -> Result<(), String> + Send + 'static,
@@ -52,7 +54,7 @@ pub fn follow(
         .map(drop)
 }
 
-/// Returns the warning about a file that has this error.
+/// Returns the warning that a changed file cannot be used because of `error`.
 pub fn kept(error: &str) -> String {
     format!("a changed file cannot be used, so the earlier settings stay: {error}")
 }

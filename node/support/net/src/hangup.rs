@@ -6,7 +6,7 @@ use std::{future::pending, io, process::Command};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives SIGHUP. Once a value was made, the signal no longer ends the process.
+/// Receives SIGHUP. Once a `Hangup` has been created, the signal no longer ends the process.
 #[derive(Debug)]
 pub struct Hangup(Option<Signal>);
 

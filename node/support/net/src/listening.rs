@@ -1,5 +1,5 @@
-//! The sockets of one port. If the port listens on a name, it has a socket for each address of the name that belongs to this
-//! machine, also for those that the name gets later.
+//! The sockets of one port. If the port listens on a host name, it has a socket for each of the name's addresses that
+//! belongs to this machine. This includes addresses that the name gets later.
 
 use std::{future::poll_fn, io, net::SocketAddr, task::Poll, time::Duration};
 
@@ -11,7 +11,7 @@ use tokio::{
 
 /// Maximum number of new connections that wait in the kernel until the node accepts them.
 const BACKLOG: i32 = 1_024;
-/// At this number of sockets, a new one replaces one whose address the name has lost.
+/// Maximum number of sockets. At this limit, a new socket replaces a socket whose address the name no longer resolves to.
 const MAX_SOCKETS: usize = 8;
 /// How often [`Sockets::follow`] should be called.
 pub const FOLLOW_PERIOD: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ impl<S> Sockets<S> {
     }
 }
 
-/// Returns whether `host` can get other addresses.
+/// Returns whether `host` is a name whose addresses can change.
 pub fn is_name(host: &str) -> bool {
     wiber_names::bare(host).parse::<std::net::IpAddr>().is_err()
 }
@@ -51,7 +51,7 @@ pub fn is_name(host: &str) -> bool {
 /// A TCP port.
 pub struct Listener {
     sockets: Sockets<TcpListener>,
-    /// The name to follow, and when to do so next.
+    /// The host name whose addresses the listener follows, and the time of the next check.
     name: Option<(String, Instant)>,
 }
 

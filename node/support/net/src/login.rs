@@ -15,14 +15,15 @@ use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
 use crate::files;
 
-/// The environment variable with the password. There is no such option, because other users can read a command line.
+/// The environment variable with the password. There is no command-line option for the password, because other users can
+/// read a command line.
 pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 /// The followed files, each with the time of its last change before the start.
 static FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
 
-/// Returns whether a file has changed so recently that it may not be read yet.
+/// Returns whether a file has changed so recently that this process may not have reloaded it yet.
 fn is_changing() -> bool {
     FILES.get().into_iter().flatten().any(|(path, before)| {
         let changed = files::changed_at(path).filter(|at| Some(*at) != *before);
@@ -30,7 +31,7 @@ fn is_changing() -> bool {
     })
 }
 
-/// Sets the connector of this process. A later call changes it, also for those who have it already.
+/// Sets the connector of this process. A later call also updates the clones that callers already hold.
 pub fn install(connector: Connector) {
     if let Err(newer) = CONNECTOR.set(connector.expecting_changes(is_changing)) {
         self::connector().replace(&newer);
@@ -63,7 +64,8 @@ pub enum LoginError {
     Credentials(#[from] CredentialsError),
     #[error("cannot read the password in {path}: {error}")]
     Password { path: PathBuf, error: io::Error },
-    // As with curl, somebody may have written the password behind a colon.
+    // The user has no password. The message cuts the name at a colon, because somebody may have written `user:password`, as
+    // for curl.
     #[error("the user {} needs a password; set WIBER_PASSWORD_FILE or WIBER_PASSWORD", .0.split(':').next().unwrap_or_default())]
     NoPassword(String),
     #[error("there is a password but no user; set WIBER_USER")]
@@ -71,7 +73,7 @@ pub enum LoginError {
 }
 
 impl Login {
-    /// Reads the files. `tls` is the path of the configuration file and its key `tls`. Blocks the thread.
+    /// Reads the files. `tls` is `(path of the configuration file, value of its key tls)`. Blocks the thread.
     pub fn read(&self, tls: Option<(&Path, &TlsEntry)>) -> Result<Connector, LoginError> {
         let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
         let credentials = self.credentials(dir.as_ref())?;

@@ -35,7 +35,7 @@ impl Pending {
 
     pub fn add(&self, client: IpAddr) -> PendingSlot {
         let mut connections = self.connections.lock();
-        // Only a full list is searched, or a crowd that logs in would cost the square of its size.
+        // Search the list only when it is full. Otherwise many simultaneous logins would take quadratic time.
         if connections.len() >= self.limit {
             connections.retain(|(_, ended)| !ended.is_cancelled());
         }
@@ -61,14 +61,15 @@ impl Pending {
 }
 
 impl PendingSlot {
-    /// Runs `step`. Returns `None` if the connection is evicted or its time is over first.
+    /// Runs `step`. Returns `None` if the connection is evicted or times out first.
     pub async fn run<T>(&self, step: impl Future<Output = T>) -> Option<T> {
         timeout_at(self.deadline, self.ended.run_until_cancelled(step))
             .await
             .ok()?
     }
 
-    /// Returns when the slot ends before `authenticated` is cancelled. Otherwise frees the slot and never returns.
+    /// Completes if the connection is evicted or times out before `authenticated` is cancelled. Otherwise frees the slot and
+    /// never completes.
     pub async fn await_expiry(self, authenticated: CancellationToken) {
         self.run(authenticated.cancelled()).await;
         drop(self);

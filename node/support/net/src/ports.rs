@@ -20,7 +20,7 @@ pub struct PortError {
 }
 
 impl PortError {
-    /// Returns the port, if the error is that another socket has it.
+    /// Returns the port number if the port is already in use by another socket.
     pub fn port_in_use(&self) -> Option<u16> {
         (self.source.kind() == io::ErrorKind::AddrInUse).then_some(self.port)
     }
@@ -73,7 +73,8 @@ impl Ports {
         })
     }
 
-    /// Opens the NATS ports of `node`, on `host` if that is given. If they are optional, returns those that another program has.
+    /// Opens the NATS ports of `node`, on `host` if given. With `is_optional`, skips the ports that another program uses,
+    /// and returns their numbers.
     pub fn bind_nats(
         &mut self,
         node: &NodeEntry,
@@ -126,7 +127,7 @@ fn bind_with<T>(
             address.set_port(port);
             match bind_one(address) {
                 Ok(listener) => return Ok(listener),
-                // A second process of this node must not take another address of the name.
+                // Do not try the host's next address. Otherwise a second process of the same node could bind to it.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
                 Err(error) => last = error,
             }

@@ -32,7 +32,7 @@ pub(crate) mod option {
 
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
 fn set_longest_pause(stream: &TcpStream, ms: usize) {
-    // An error means that the kernel lacks the option. It then notices a vanished machine later.
+    // An error means that the kernel lacks the option. A vanished machine is then detected later.
     #[cfg(target_os = "linux")]
     let _ = nix::sys::socket::setsockopt(stream, option::LongestPause, &ms);
 }

@@ -1,10 +1,10 @@
-//! Signals that operators send to other servers, and that would end a process without a word.
+//! Handles signals that operators commonly send to other servers, and that would otherwise end this process silently.
 
 use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Reports the signal from now on, and goes on. Must be called within a tokio runtime.
+/// From now on, reports the signal and keeps the process running. Must be called within a tokio runtime.
 pub fn ignore(kind: SignalKind, name: &'static str, report: fn(&str)) -> io::Result<()> {
     let mut signal = signal(kind)?;
     tokio::spawn(async move {

@@ -1,9 +1,10 @@
-//! Finds the connections whose other machine has vanished, on a port whose clients may stop reading for any time.
+//! Finds the connections whose other machine has vanished, on a port whose clients may pause reading for an unlimited time.
 //!
-//! `TCP_USER_TIMEOUT` would also end a live client with a closed receive window, such as `wiber sub | less`. But the machine of
-//! that client answers every window probe. So this module counts what stays unanswered. Linux lists the count for each socket
-//! in `/proc/net/tcp` (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems give up by their own limits. Idle connections
-//! need only [`wiber_names::keepalive`]. [`crate::probes`] limits the pause between two window probes.
+//! `TCP_USER_TIMEOUT` would also end a live client with a closed receive window, such as `wiber sub | less`. But the machine
+//! of such a client answers every window probe. So this module counts the unanswered packets. Linux lists the count for each
+//! socket in `/proc/net/tcp` (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems close such connections after their
+//! own timeouts. Idle connections need only [`wiber_names::keepalive`]. [`crate::probes`] limits the pause between two
+//! window probes.
 
 use std::{
     collections::BTreeMap,
@@ -21,24 +22,26 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The pause between two looks at the kernel's table.
+/// The interval between two reads of the kernel's socket table.
 const PERIOD: Duration = Duration::from_secs(5);
 /// A connection ends when its packets stay unanswered for this long, and their number has risen meanwhile.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// For this long after [`Watch::suspect`], a connection ends after [`SUSPECT_PACKETS`] unanswered packets in a row. These take
-/// at least 1.4 s.
+/// For this long after [`Watch::suspect`], [`SUSPECT_PACKETS`] unanswered packets in a row end the connection. Sending that
+/// many packets takes at least 1.4 s.
 const SUSPECT_FOR: Duration = Duration::from_secs(5);
 const SUSPECT_PACKETS: u32 = 3;
-/// The pause between two looks while a connection is suspected.
+/// The interval between two reads of the socket table while a connection is suspected.
 const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
-/// The table of a busy machine is long. A pause takes at least this many times as long as the last look.
+/// The pause after a read of the socket table is at least this many times as long as the read, because a busy machine has a
+/// long table.
 const PAUSE_PER_LOOK: u32 = 20;
 /// A table with more sockets than this is read only if the kernel's counters show unanswered packets.
 const SHORT_TABLE: usize = 1_000;
-/// But it is read after this time, because the counters miss a packet that could not even be sent.
+/// Even a long socket table is read after this time, because the kernel's counters miss a packet that could not be sent at
+/// all.
 const LONGEST_REST: Duration = Duration::from_secs(30);
 
-/// The address of the peer, and this machine's.
+/// `(peer address, local address)` of a socket.
 type SocketAddresses = (SocketAddr, SocketAddr);
 
 /// The open connections of one port.
@@ -50,9 +53,9 @@ pub struct Watch {
 
 #[derive(Default)]
 struct WatchedSocket {
-    /// When a look first found unanswered packets, and how many.
+    /// When a check first found unanswered packets, and how many it found.
     unanswered: Option<(Instant, u32)>,
-    /// The number of unanswered packets at the last look.
+    /// The number of unanswered packets at the last check.
     last_count: u32,
     suspect_until: Option<Instant>,
     is_shared: bool,
@@ -106,8 +109,8 @@ impl Watch {
         });
     }
 
-    /// Notes that the connection of `peer` carries many clients. It is never suspected, because one of them almost always
-    /// gives a reason, and a short fault would then end them all.
+    /// Notes that the connection of `peer` carries many clients. Such a connection is never suspected. Otherwise one of its
+    /// clients would almost always make it suspect, and a short network fault would disconnect them all.
     pub fn note_shared(&self, peer: SocketAddr) {
         self.edit(peer, |watched| watched.is_shared = true);
     }
@@ -123,7 +126,7 @@ impl Watch {
     /// Looks at the connections regularly. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
-        // The counters and the time of the last look, if that was costly and found nothing.
+        // The kernel's counters and the time of the last check. Only set if that check was expensive and found nothing.
         let mut calm: Option<(u64, Instant)> = None;
         loop {
             if std::mem::take(&mut has_suspects) || timeout(PERIOD, self.suspected.notified()).await.is_ok() {
@@ -172,7 +175,8 @@ fn plain(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Returns how often this machine has repeated a packet after a timeout or probed a window, if the kernel tells. Blocks.
+/// Returns how often this machine has retransmitted a packet after a timeout or sent a window probe. Returns `None` if the
+/// kernel does not report this. Blocks.
 fn timeouts() -> Option<u64> {
     sum_of_timeouts(&std::fs::read_to_string("/proc/self/net/netstat").ok()?)
 }
@@ -191,7 +195,8 @@ fn sum_of_timeouts(counters: &str) -> Option<u64> {
     Some(count("TCPTimeouts")? + count("TCPWinProbe")?)
 }
 
-/// Returns the sockets whose last packets are unanswered, with the number of these packets, and the number of all sockets. Blocks.
+/// Returns `(unanswered packets by socket, total number of sockets)`. The map has only the sockets whose last packets are
+/// unanswered. Blocks.
 fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
     let (mut counts, mut sockets) = (BTreeMap::new(), 0);
     for (path, is_optional) in [("/proc/self/net/tcp", false), ("/proc/self/net/tcp6", true)] {

@@ -1,11 +1,11 @@
 //! Audit lines: one log line for each request that deletes or reconfigures something.
 //!
 //! A request gets an [`Entry`] before it is checked, and the entry writes its line when it is dropped. So a request that is
-//! abandoned half-way leaves a line, too. Every request that may have taken effect is logged. Refusals cost a client
-//! nothing, so they are limited for each period, and the rest is counted.
+//! abandoned half-way leaves a line, too. Every request that may have taken effect is logged. A client can easily cause many
+//! refusals, so only a limited number are logged in each period. The rest are only counted.
 //!
-//! A line must contain no key, lane, id, header or body of a message: users who may read none of these can read the log, and
-//! erasing a message does not reach it.
+//! A line must contain no key, lane, id, header or body of a message. The log may be read by users who have no access to
+//! messages, and erasing a message does not erase log lines.
 
 use std::{
     borrow::Cow,
@@ -28,9 +28,9 @@ pub const TARGET: &str = crate::log::AUDIT_TARGET;
 pub const FILTER: &str = "audit=info";
 /// The time between two calls of [`Audit::end_period`].
 pub const PERIOD: Duration = Duration::from_mins(1);
-/// Further refusals of one client in a period are only counted.
+/// Maximum number of logged refusals per client and period. Further refusals are only counted.
 const REFUSALS_PER_CLIENT: u64 = 20;
-/// The refusals of further clients in a period are counted together.
+/// Maximum number of clients whose refusals are counted separately in a period. Further clients share one count.
 const MAX_CLIENTS: usize = 32;
 /// Subjects that start like this name only a stream or a consumer.
 const SHOWN_SUBJECTS: [&str; 4] = [
@@ -40,7 +40,7 @@ const SHOWN_SUBJECTS: [&str; 4] = [
     "$JS.API.CONSUMER.RESET.",
 ];
 
-/// The values of these names can be a part of a message, or a secret.
+/// The names of the fields whose values can contain a part of a message, or a secret.
 const SECRET_NAMES: &str = "filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token unique";
 
 /// Who has sent a request, and from where.
@@ -102,7 +102,7 @@ impl Audit {
         }
     }
 
-    /// Logs how many refusals have got no line, and allows new ones.
+    /// Logs how many refusals were left out of the log, and resets the limits for the next period.
     pub fn end_period(&self) {
         let Refusals { by_client, of_others } = std::mem::take(&mut *self.refusals());
         for ((user, role, from), count) in by_client {
@@ -124,13 +124,13 @@ impl Audit {
 /// How a request has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// With the number of messages that the request has deleted or marked, if it counts them.
+    /// The request succeeded. Contains the number of messages that it deleted or marked, if the request counts them.
     Done(Option<u64>),
     /// Nothing was changed, for this reason.
     Refused(String),
     /// The request may have taken effect, or may still do so.
     Unknown,
-    /// The request gets no line, because it is repeated or has turned out to concern nothing lasting.
+    /// The request is not logged, because it will be retried or has turned out to affect nothing permanent.
     Void,
 }
 
@@ -215,13 +215,13 @@ pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Str
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns whether a value must be left out, or contains one that must.
+/// Returns whether a value, or any value nested in it, must be left out of the audit log.
 fn is_secret(name: &str, value: &Value) -> bool {
     // A form names an inner value as `outer[inner]`.
     let is_named = |part| SECRET_NAMES.split(' ').any(|secret| secret == part);
     match value {
         _ if name.split(['[', ']']).any(is_named) => true,
-        // Any other kind than that of a fault is the text of a job's error.
+        // If `kind` does not name a kind of fault, it contains the text of a job's error.
         _ if name == "kind" => FaultKind::deserialize(value).is_err(),
         Value::Object(inner) => inner.iter().any(|(name, value)| is_secret(name, value)),
         Value::Array(items) => items.iter().any(|item| is_secret(name, item)),

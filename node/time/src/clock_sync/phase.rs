@@ -257,8 +257,8 @@ impl ClockSync {
         })
     }
 
-    /// Returns whether this node would start a new cluster time from the wall clocks: because it has none, or because
-    /// its own has been ahead of them for a while.
+    /// Returns whether this node would start a new cluster time from the wall clocks. It would if it has no cluster time, or
+    /// if its cluster time has been ahead of the wall clocks for a while.
     pub(super) fn may_found(&self, now_ns: i64) -> bool {
         let has_no_right_time = match &self.phase {
             Phase::Waiting { .. } => true,

@@ -18,7 +18,7 @@ pub struct Cast {
 }
 
 impl Cast {
-    /// Chooses the nodes, or says why the cluster cannot afford the scene. The nodes refuse forbidden faults themselves.
+    /// Chooses the nodes, or returns why the scene is unsafe for this cluster. The nodes refuse forbidden faults themselves.
     pub fn of(scene: Scene, nodes: &[NodeView], chosen: Option<&str>) -> Result<Self, String> {
         let cluster = ClusterSummary::of_nodes(nodes);
         if cluster.running.is_empty() {

@@ -1,4 +1,4 @@
-//! Tells the changes that a page must show at once from those that can wait.
+//! Decides which changes a page must show at once, and which can wait.
 
 use wiber_protocol::status::ClockStatus;
 

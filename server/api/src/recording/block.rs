@@ -26,7 +26,7 @@ pub(super) struct Line {
     pub feed: PageFrame,
     #[serde(serialize_with = "as_rows", deserialize_with = "from_rows")]
     pub trace: Vec<TraceEvent>,
-    /// The checks, with a snapshot or if they have changed.
+    /// The results of the invariant checks. Only present with a snapshot, or if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks: Option<InvariantsReport>,
 }
@@ -77,7 +77,8 @@ fn from_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TraceEven
     Ok(rows.into_iter().map(|row| row.0).collect())
 }
 
-/// Reads a [`Row`], and ignores further fields at its end: those of a newer gateway, and in wasm the ballot.
+/// Reads a [`Row`], and ignores extra fields at its end. A newer gateway may add such fields. In wasm, the ballot is ignored
+/// too.
 struct ReadRow(TraceEvent);
 
 impl<'de> Deserialize<'de> for ReadRow {

@@ -30,8 +30,8 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Returns the frame with this number, or the last frame for a higher number. Refuses a frame that no gateway can have
-    /// written.
+    /// Returns the frame with this number, or the last frame if the number is too high. Refuses an invalid frame that a
+    /// gateway could not have written.
     pub fn seek(&mut self, recording: &Recording, frame: usize) -> Result<&Frame, Refusal> {
         let (packed, place) = recording.locate(frame);
         if self.packed != packed {

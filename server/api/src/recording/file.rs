@@ -38,7 +38,8 @@ pub(super) struct BlockEntry {
 }
 
 impl Head {
-    /// Lists the `blocks` that hold this head's frames, which begin at their frame `first`. Returns their contents.
+    /// Lists the `blocks` that hold this head's frames, and returns their contents. `first` is the position of the head's
+    /// first frame among the frames of `blocks`.
     pub(super) fn choose<B>(
         &mut self,
         first: usize,

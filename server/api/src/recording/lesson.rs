@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Lesson {
     /// The rule, as a sentence.
     pub rule: String,
-    /// What the nodes of this run do instead, as a sentence. `None` in an intact run.
+    /// A sentence that says how the nodes of this run break the rule. `None` in an intact run.
     pub broken: Option<String>,
     /// At least one caption, in the order of their frames. The last one tells the ending.
     pub captions: Vec<Caption>,
@@ -26,7 +26,7 @@ pub struct Caption {
     pub logs: Vec<NodeMessages>,
 }
 
-/// The client's messages in one node's log. A stopped node has only those on its disk.
+/// The client's messages in one node's log. For a stopped node, only the messages on its disk count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMessages {
     pub node: String,

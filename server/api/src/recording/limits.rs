@@ -3,8 +3,8 @@
 /// Maximum size of the head or of a block, when inflated.
 pub(super) const JSON_BYTES: usize = 4_000_000;
 pub(super) const BLOCK_FRAMES: usize = 64;
-/// Ten minutes under load have 12,000 frames.
+/// Maximum number of frames. Ten minutes under load produce 12,000 frames.
 pub(super) const FRAMES: usize = 20_000;
 pub(super) const MOMENTS: usize = 1_000;
-/// The verdict tries every combination of four failures among the nodes.
+/// Maximum number of nodes. It is low because computing the verdict tries every combination of four failed nodes.
 pub(super) const NODES: usize = 16;

@@ -1,4 +1,4 @@
-//! Finds the events that matter, between which a player jumps.
+//! Finds the important events of a recording. The player can jump from one to the next.
 
 use serde::{Deserialize, Serialize};
 use wiber_protocol::status::{Fault, FaultKind, Standing};
@@ -40,7 +40,7 @@ pub enum MomentKind {
     Alarm,
 }
 
-/// The facts of a view whose changes matter.
+/// The parts of a view that are compared to detect important events.
 pub(super) struct Outline {
     leader: Option<(String, u64)>,
     nodes: Vec<(String, bool, Standing)>,
@@ -101,7 +101,7 @@ impl Outline {
     }
 
     fn fault_change(&self, before: &Self) -> Option<Fault> {
-        // The amount of a drifting clock changes all the time.
+        // The offset of a drifting clock changes all the time.
         let is_same = |one: &Fault, other: &Fault| {
             one == other || ([one.kind, other.kind] == [FaultKind::Clock; 2] && one.node == other.node)
         };

@@ -1,7 +1,7 @@
 //! Turns the live feed into frames. Does no I/O and reads no clock.
 //!
-//! Every change becomes one frame. Like a page, a frame lacks the nodes' lists of topics and groups. Only trace events are
-//! ever thinned: they are kept in short complete stretches, so that arrows keep both ends.
+//! Every change becomes one frame. A frame omits the nodes' lists of topics and groups, as the page's feed does. Only trace
+//! events are ever thinned out. They are kept in short, complete runs, so that each arrow keeps both of its ends.
 
 use std::{mem::take, ops::RangeInclusive};
 
@@ -19,7 +19,7 @@ use crate::{
     view::{Change, ClusterView, HEARTBEAT_MS, LiveFrame, NodeView, SequenceGap},
 };
 
-/// After this many trace events of a window, only those of elections and faults are kept. A moment begins a new window.
+/// After this many trace events in one window, only election and fault events are kept. Each `Moment` starts a new window.
 const WINDOW_EVENTS: usize = 2_000;
 const WINDOW_MS: i64 = 5_000;
 /// A longer time between two frames is a gap.
@@ -60,7 +60,8 @@ impl Recorder {
         &self.view
     }
 
-    /// Returns the number of the newest frame in a file of everything, while that is less than ten minutes.
+    /// Returns the number that the newest frame would have in a file of the whole recording. Only valid while the recording
+    /// is shorter than ten minutes.
     pub fn last_frame(&self) -> usize {
         self.ring.frame_count() - 1
     }

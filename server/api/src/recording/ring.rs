@@ -1,4 +1,4 @@
-//! The blocks of the last ten minutes in bounded memory, and the file of any stretch of them.
+//! Keeps the blocks of the last ten minutes in bounded memory, and builds a file for any period within them.
 
 use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc};
 
@@ -9,7 +9,8 @@ use super::{
     limits,
 };
 
-/// Maximum size of the blocks that can be saved. Beyond it, the oldest are retired, and files say that they are shortened.
+/// Maximum total size of the blocks that can be saved. Beyond this size, the oldest blocks are retired, and saved files are
+/// marked as shortened.
 pub(super) const RING_BYTES: usize = 20_000_000;
 /// Maximum size of the retired blocks. They stay so that a download which has just begun can finish.
 pub(super) const RETIRED_BYTES: usize = 2_000_000;

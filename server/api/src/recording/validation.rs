@@ -1,5 +1,6 @@
-//! What a file may contain. The figures were written for a gateway's feed, so they rely on short lists, distinct keys, and
-//! numbers whose sums do not overflow. Rules of Raft are not checked here, because a recording may show them broken.
+//! Validates the contents of a file. The page's figures were written for a gateway's feed, so they rely on short lists,
+//! distinct keys, and numbers whose sums do not overflow. Raft's rules are not checked here, because a recording may show a
+//! violation of them.
 
 use wiber_protocol::{
     event::TraceEvent,
@@ -101,7 +102,7 @@ pub(super) fn check_lanes(lines: &[Line]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks what only several lines together can violate.
+/// Checks the rules that cannot be checked on a single line.
 pub(super) fn check_frame(view: &ClusterView, checks: Option<&InvariantsReport>) -> Result<(), Refusal> {
     if view.nodes.len() > NODES {
         return Err(Refusal::TooManyNodes);

@@ -1,7 +1,7 @@
-//! Divides a name's day into levels: stretches of time whose running times differ by more than chance.
+//! Divides the last day of a job name into levels: time ranges whose running times differ by more than chance.
 //!
-//! The method is binary segmentation. The day is split where its two sides differ most, and so is each side. Neighbours
-//! are then joined again unless their means are several standard errors apart.
+//! The method is binary segmentation. The day is split at the point where the two sides differ most, and each side is split
+//! again in the same way. Neighbours are then joined again unless their means are several standard errors apart.
 
 use std::{iter::Sum, ops::Add};
 
@@ -9,11 +9,12 @@ use wiber_protocol::job::{Durations, FIGURE_SERIES, NameFigures};
 
 use crate::words::real;
 
-/// Fewer attempts have no mean worth stating.
+/// The minimum number of attempts for a meaningful mean.
 pub(super) const MIN_ATTEMPTS: u64 = 5;
 /// The least ratio between the means of neighbouring levels.
 pub(super) const MIN_STEP: f64 = 1.5;
-/// The least distance between those means. It is high because every time of the day is tried, for every name.
+/// The minimum distance between the means of neighbouring levels, in standard errors. It is high because every split point
+/// of the day is tested, for every name.
 const MIN_STANDARD_ERRORS: f64 = 4.0;
 /// A few attempts can be alike by chance, so the standard deviation counts as at least this share of the mean.
 const MIN_DEVIATION: f64 = 0.3;
@@ -82,7 +83,8 @@ impl Level {
         self.core().mean()
     }
 
-    /// Leaves out the first and the last period if they stand out: they may have attempts of a neighbour.
+    /// Returns the level's attempts. Leaves out the first and the last period if they are outliers, because they may contain
+    /// attempts of a neighbouring level.
     pub(super) fn core(&self) -> Sample {
         let mut kept = self.all;
         for edge in [self.last.sample, self.first.sample] {

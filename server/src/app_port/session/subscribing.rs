@@ -29,7 +29,7 @@ const LAPSE_MS: i64 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Opener {
     Client,
-    /// The claim `channels`. An SDK cannot open such a subscription again, except by connecting.
+    /// The token's claim `channels` opened the subscription. An SDK can reopen it only by reconnecting.
     Claim,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Source {
     /// The user's own channel, whose news come through the mailbox.
     Personal,
     Topic(Box<Cursor>),
-    /// The gateway asks for the epoch of a claimed topic that has got its first record.
+    /// The gateway is fetching the new epoch, because a topic from the claim `channels` has received its first record.
     Reopening(AbortOnDropHandle<Result<Option<Following>, Refusal>>),
     /// The client was told to subscribe again. Meanwhile it stays present and keeps its token's rights.
     Lapsed,
@@ -122,7 +122,8 @@ impl Session {
         opener: Opener,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
-            // In such a channel, the JavaScript SDK takes a Protobuf publication without an offset for offset 0.
+            // In a channel from the claim `channels`, the JavaScript SDK treats a Protobuf publication without an offset as
+            // having offset 0.
             Opener::Claim => WantedEvents::News,
             Opener::Client if !asked.join_leave => WantedEvents::Typing,
             Opener::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
@@ -144,7 +145,8 @@ impl Session {
                 positioned: true,
                 recovered: following.is_recovered,
                 epoch: following.epoch.to_string(),
-                // The SDK saves this offset at once. With the topic's end here, a cut would lose what lies between.
+                // The SDK saves this offset at once. If this were the topic's end, a disconnect would lose the records that
+                // are not delivered yet.
                 offset: following.offset,
                 data: format!(r#"{{"start":{},"end":{}}}"#, following.start, following.end).into(),
                 ..subscribed
@@ -222,7 +224,8 @@ impl Session {
         }
     }
 
-    /// Ends what has expired. Returns in how many milliseconds the next token expires.
+    /// Ends the connection or the subscriptions whose tokens have expired. Returns the milliseconds until the next token
+    /// expires.
     pub(crate) fn expire(&self) -> Result<u64, Refusal> {
         let (mut state, now_ms) = (self.state.lock(), now_ms());
         if state.expires_ms <= now_ms {

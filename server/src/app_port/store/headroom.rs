@@ -1,4 +1,5 @@
-//! Keeps a part of the cluster's topics and disks for the backend: all users together are refused first.
+//! Reserves part of the cluster's topic limit and disk space for the backend. So users are refused before the backend runs
+//! out.
 
 use std::time::Duration;
 
@@ -7,14 +8,14 @@ use wiber_protocol::status::{DiskStatus, LimitUse, NodeStatus};
 
 use crate::app_port::refusal::Refusal;
 
-/// Users leave one in this many topics, and the same part of a disk.
+/// The reserve for the backend is `1 / KEPT_PART` of the topic limit, and the same share of a disk.
 const KEPT_PART: u64 = 5;
-/// Of a large disk, they leave only this much.
+/// Maximum disk space that is reserved for the backend, however large the disk is.
 const MAX_KEPT_BYTES: u64 = 2 << 30;
 /// A node's status shows a change within this time.
 const STATUS_DELAY: Duration = Duration::from_secs(3);
 
-/// What users may still take, according to the statuses.
+/// The capacity that users may still use, according to the nodes' statuses.
 #[derive(Clone, Copy)]
 pub(super) struct FreeCapacity {
     topics: u64,
@@ -51,7 +52,7 @@ impl FreeCapacity {
     }
 }
 
-/// What was left after this gateway's recent writes, which the statuses may not show yet. Holds until the given time.
+/// `(remaining capacity, valid until)` after this gateway's recent writes, which the statuses may not show yet.
 #[derive(Default)]
 struct Estimate(Option<(u64, Instant)>);
 
@@ -86,7 +87,8 @@ impl Headroom {
             .ok_or(Refusal::NO_DISK)?;
         if is_new_topic {
             self.topics.take(room.topics, 1, now).ok_or(Refusal::NO_TOPICS)?;
-            // A moment's topics could be all that is kept, so only a status after the last one ends this estimate.
+            // One burst of new topics could use up the whole reserve. So keep this estimate until a status can reflect the
+            // last new topic.
             self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
         }
         Ok(())

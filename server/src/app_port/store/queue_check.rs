@@ -1,10 +1,10 @@
-//! Asks a current node whether a topic is a queue. The next questions gather while earlier ones are answered, so a crowd of
-//! users costs few strong reads.
+//! Asks an up-to-date node whether a topic is a queue. New questions are batched while earlier ones are answered, so many
+//! users cause only a few strong reads.
 
 use tokio::sync::{mpsc, oneshot};
 use wiber_client::{Client, ReadError};
 
-/// This many topics are asked together, and as many are queued. Further users wait.
+/// Maximum number of topics in one batch, and also the capacity of the queue of questions. Further users wait.
 const MAX_TOGETHER: usize = 512;
 
 type Question = (String, oneshot::Sender<Result<bool, ReadError>>);

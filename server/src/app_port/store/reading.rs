@@ -19,7 +19,7 @@ use crate::{
     feeds::Reader,
 };
 
-/// A page of history ends at either bound. Python's SDK takes no frame above 1 MiB.
+/// A page of history has at most `PAGE_RECORDS` records and `PAGE_BYTES` bytes. Python's SDK accepts no frame above 1 MiB.
 const PAGE_RECORDS: u64 = 300;
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -28,7 +28,7 @@ pub(crate) struct Following {
     pub reader: Reader,
     pub epoch: Epoch,
     pub offset: u64,
-    /// Records below this offset are deleted, also those that the client has.
+    /// Records below this offset are deleted, even if the client has already received them.
     pub start: u64,
     /// The reader has caught up when it has delivered this offset.
     pub end: u64,
@@ -156,7 +156,7 @@ impl Store {
         let is_visible =
             |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
         let mut page = self.list(user, after, limit).await?;
-        // `next_after` has the topic of the last row, so a page goes on until that row is a visible one.
+        // `next_after` reveals the topic of the last row. So extend the page until the user may see its last row.
         while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
             page.conversations.retain(is_visible);
             let mut next = self
@@ -194,7 +194,7 @@ impl Store {
             .await
             .map_err(|error| self.unread(&error))?;
         drop(turn);
-        // A row takes its last message and two markers from the log.
+        // Each row costs three records from the log: its last message and two read markers.
         pace(user, vec![0; 3 * page.conversations.len()]).await;
         Ok(page)
     }
@@ -207,8 +207,9 @@ impl Store {
         }
     }
 
-    /// Reads a current page. A crowd shares the strong read for its extents, so mostly a local read is enough.
-    /// Only a strong read may find that the topic lacks the client's position, which `has_start` checks.
+    /// Reads an up-to-date page. Concurrent users share one strong read for the topics' extents, so the page itself usually
+    /// needs only a local read. `has_start` checks whether the topic still has the client's position. A negative result is
+    /// trusted only after a strong read.
     async fn read_current(
         &self,
         user: &User,

@@ -18,14 +18,14 @@ use crate::{
     },
 };
 
-/// Together, these two stay below the 5 s after which an SDK gives up a command.
+/// `SEND_TIMEOUT` plus `MARK_TIMEOUT` stays below the 5 s after which an SDK gives up a command.
 const SEND_TIMEOUT: Duration = Duration::from_millis(3_500);
 const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ID_BYTES: usize = 128;
 
 impl Store {
-    /// Stores a message with the user as its sender. The record has nothing of the socket, so a repetition on another
-    /// socket is the same message.
+    /// Stores a message with the user as its sender. The record contains nothing specific to the socket, so a retry on
+    /// another socket counts as the same message.
     pub(crate) async fn send(
         &self,
         user: &User,
@@ -98,7 +98,7 @@ impl Store {
         if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
             return Ok(extent.epoch.origin.is_some());
         }
-        // The extent does not tell an empty topic from a deleted one.
+        // An empty topic and a deleted topic have the same extent.
         let _turn = self.turn(Consistency::Strong).await?;
         let found = Box::pin(self.client.topic(topic)).await;
         Ok(found.map_err(|error| self.unread(&error))?.is_some())

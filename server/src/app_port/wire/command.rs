@@ -6,7 +6,7 @@ use prost::Message;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-/// An id and one request. Without both, it answers a ping.
+/// A command with an id and one request. A command that has neither is the answer to a ping.
 #[derive(PartialEq, Message, Deserialize)]
 #[serde(default)]
 pub(crate) struct Command {
@@ -74,7 +74,7 @@ impl Command {
 pub(crate) struct Connect {
     #[prost(string, tag = 1)]
     pub token: String,
-    /// The positions in the channels of the claim `channels`.
+    /// The client's saved position in each channel of the claim `channels`.
     #[prost(btree_map = "string, message", tag = 3)]
     pub subs: BTreeMap<String, Subscribe>,
 }

@@ -22,7 +22,7 @@ const COMMANDS: [&str; 10] = [
     r#"{"id":8,"presence":{"channel":"a"},"presence_stats":{},"unsubscribe":{},"ping":{}}"#,
     r#"{"send":{"data":1}}"#,
 ];
-/// Signs of JSON, and the bytes that begin a group or continue a number in Protobuf.
+/// JSON's special characters, and the bytes that begin a group or continue a number in Protobuf.
 const TRICKY: &[u8] = b"[]{}\"\\,:-e09\n\0\x13\x7f\x80\xff";
 
 fn valid(codec: Codec, json: &'static str) -> Vec<u8> {

@@ -15,9 +15,9 @@ use super::{TrackedNode, ViewBuilder};
 use crate::cluster::pace::{self, Urgency};
 
 /// If no reports fit together for this long, the newest ones are shown. So a real contradiction is not hidden, and nodes
-/// without a common beat still move.
+/// that do not report on the common beat are still updated.
 const MAX_WAIT: Duration = Duration::from_secs(3);
-/// Maximum number of reports that are kept for one node. At this bound, too, the newest ones are shown.
+/// Maximum number of reports that are kept for one node. At this limit, the newest reports are shown, as after `MAX_WAIT`.
 const MAX_REPORTS: usize = 64;
 
 #[derive(Debug)]

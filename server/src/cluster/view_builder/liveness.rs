@@ -1,5 +1,5 @@
-//! Decides which reports still hold. A frozen process keeps its connections open, and a leader that is cut off keeps
-//! reporting that it leads.
+//! Decides which of the nodes' reports are still valid. This needs care, because a frozen process keeps its connections
+//! open, and a leader that is cut off keeps reporting that it leads.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) struct Liveness {
     quiet_ticks: u32,
     /// The process whose silence is listed as a cluster event.
     silent_pid: Option<u32>,
-    /// The term that the node led at its last status. The event that lists the loss of the node takes it.
+    /// The term that the node led at its last status. The value is consumed by the event that reports the loss of the node.
     pub(super) led_term: Option<u64>,
 }
 

@@ -43,7 +43,7 @@ impl ViewBuilder {
     pub(crate) fn remove_node(&mut self, node: usize) {
         let tracked = &mut self.nodes[node];
         tracked.is_removed = true;
-        // The place in the list stays, but without a process and a status it counts for nothing.
+        // The node keeps its position in the list. It has no process and no status, so it has no further effect.
         let id = tracked.view.id.clone();
         self.removed.push(id.clone());
         tracked.view = NodeView {
@@ -119,7 +119,7 @@ impl ViewBuilder {
                 .any(|node| node.is_configured && node.view.id == id)
         };
         let mut discovered: Vec<NodeSpec> = Vec::new();
-        // Without a running member, only the file can say where the cluster is now.
+        // Without a running member, only `cluster.yaml` can give the cluster's current addresses.
         if !self.shown().any(|node| node.view.takes_part()) {
             discovered.extend(
                 self.listed

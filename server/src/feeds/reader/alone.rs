@@ -1,4 +1,5 @@
-//! A reader with a subscription of its own. The reader of a pattern has one until it is at the end of the log.
+//! A reader with its own subscription instead of a shared feed. The reader of a pattern works this way until it reaches the
+//! end of the log.
 
 use std::{
     sync::Arc,
@@ -18,13 +19,14 @@ use crate::feeds::event::{Event, Notice, Record};
 
 pub(super) struct Alone {
     events: BoxStream<'static, Event>,
-    /// Whether the client was connected before, so that a first `Connected` is no news.
+    /// Whether to hide the first `Connected` event, because the client was already connected.
     pub hides_connection: bool,
     /// The node and the position, while connected.
     place: Option<(Arc<str>, u64)>,
     /// Whether the reader may start a feed. A feed reads at full speed, so it must not begin far from the end.
     is_near_end: bool,
-    /// A record that was published after this time is near the end. A wrong clock only changes when the sharing begins.
+    /// A record that was published after this time counts as near the log's end. A wrong clock only affects when the reader
+    /// switches to a shared feed.
     began_us: i64,
 }
 

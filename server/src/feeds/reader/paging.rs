@@ -16,13 +16,13 @@ use crate::{
 };
 
 const PAGE_BYTES: usize = 128 << 10;
-/// The size of a page while memory is scarce. A record of a feed up to this size needs no room.
+/// The size of a page while memory is scarce. A feed's record up to this size needs no reservation in the budget.
 pub(super) const SMALL_BYTES: usize = 4 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Page {
     pub records: std::vec::IntoIter<Arc<Record>>,
-    /// The position behind the page, and the number of offsets from there to the topic's end.
+    /// The position after the page. `behind` is the number of offsets from there to the topic's end.
     pub next: u64,
     pub behind: u64,
     _charge: Charge,
@@ -33,7 +33,7 @@ pub(super) enum Paged {
     /// The records below this offset are deleted.
     Deleted(u64),
     Failed(String),
-    /// The feed has changed meanwhile, and knows what comes next.
+    /// The feed has changed during the read, so the reader must ask the feed again.
     Obsolete,
 }
 
@@ -54,7 +54,8 @@ pub(super) async fn admit(connection: Arc<Connection>, record: Weak<Record>, pos
     })
 }
 
-/// Acquires something at a time when the client has taken its earlier records. A client can have many readers.
+/// Acquires a resource with `acquire`, but only when the client has read its earlier records. A client can have many
+/// readers.
 async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
     loop {
         if let Some(pause) = connection.pause() {
@@ -71,7 +72,8 @@ async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> 
 pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -> Paged {
     let turn = when_reading(&wanted.connection, || wanted.connection.catch_up_turn()).await;
     let mut reason = String::new();
-    // A local read needs no majority. If its node is behind the feed's, the strong read waits for it or finds another one.
+    // Try a local read first, which needs no majority. If its node lags behind the feed's node, the strong read waits for
+    // the node or uses another one.
     for consistency in [Consistency::Local, Consistency::Strong] {
         match Box::pin(read_once(&wanted, &feed, &offsets, consistency)).await {
             Ok(Some(paged)) => return paged,
@@ -116,7 +118,7 @@ async fn read_once(
         }
         other => other?,
     };
-    // A node that cannot tell the origin has a log format in which no topic begins again.
+    // If a node does not report the topic's origin, it uses a log format in which offsets never restart.
     let is_same_topic = source.is_none_or(|(cluster, origin)| feed.numbering().holds_at(&cluster, origin));
     let next = found.next_offset.min(offsets.end);
     let records = found.records.into_iter().filter(|record| record.offset < next);

@@ -1,4 +1,5 @@
-//! A reader in a feed. It takes the feed's records, and pages of the log for those that the feed lacks.
+//! A reader that has joined a feed. It gets recent records from the feed, and reads the records that the feed lacks from the
+//! log, page by page.
 
 use std::{
     sync::Arc,
@@ -21,14 +22,16 @@ use crate::feeds::{
     feed::{Ending, Seat, Turn},
 };
 
-/// As at a node, a reader that is more than this many records behind is told so, at most once in the interval.
+/// A reader that is more than this many records behind gets a lag notice, at most once per `LAG_INTERVAL`. Nodes do the
+/// same.
 const LAG_RECORDS: u64 = 4_096;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Seated {
     pub seat: Seat,
     subscribed: Arc<Subscribed>,
-    /// A task loads each page, because a reader that is not polled must hold no turn and no reservation.
+    /// The task that loads the next page. A separate task is needed, because a reader that is not polled must not hold a
+    /// turn to read or a memory reservation.
     loading: Option<AbortOnDropHandle<Paged>>,
     page: Option<Box<Page>>,
     lag_told_at: Option<Instant>,

@@ -53,7 +53,8 @@ impl Wanted {
         (wanted.sharing, wanted.key, wanted.name.1) = match keys.filter(|keys| !keys.is_all()) {
             None if pattern.is_literal() => (Sharing::Topic, None, None),
             None => (Sharing::Topics, None, None),
-            // A node makes the result of a job for each subscriber of its key. The topic does not have it.
+            // A node generates a job's result separately for each subscriber of its key, so the topic's feed would not
+            // contain it.
             Some(_) if pattern.as_str().starts_with(RESULTS_PREFIX) => (Sharing::Never, None, None),
             Some(Keys::One(key)) => (Sharing::Topic, Some(key.into()), None),
             Some(keys) => (Sharing::Keys, None, Some(keys.as_str().into())),

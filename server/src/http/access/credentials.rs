@@ -50,8 +50,9 @@ impl Cookie {
     }
 }
 
-/// Returns the bearer token, that among a WebSocket's protocols, or else the values of the cookie. A browser sends several values if the path of one
-/// gateway lies within that of another. Other `Authorization` schemes are ignored, because a proxy may use them.
+/// Returns the bearer token, the token in a WebSocket's subprotocols, or else the values of the cookie. A browser sends
+/// several values if one gateway's path is nested in another gateway's path. Other `Authorization` schemes are ignored,
+/// because a proxy may use them.
 pub(super) fn tokens<'a>(headers: &'a HeaderMap, cookie: Option<&Cookie>) -> Vec<&'a str> {
     let authorization = headers
         .get(header::AUTHORIZATION)

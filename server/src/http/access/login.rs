@@ -107,7 +107,7 @@ impl Login<'_> {
         Some(self.redirect(next, self.change_session(token).await?))
     }
 
-    /// Ends the browser's session. If `token` is valid, returns the `Set-Cookie` of a new one.
+    /// Ends the browser's session. If `token` is valid, starts a new session and returns its `Set-Cookie` value.
     pub(super) async fn change_session(&self, token: &str) -> Option<String> {
         let (keyring, sent, token) = (self.access.keyring.clone(), self.sent.clone(), token.to_owned());
         // The task fails only at a shutdown.

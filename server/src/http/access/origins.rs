@@ -26,7 +26,7 @@ pub(in crate::http) async fn share(
     let Some(origin) = origin else {
         return next.run(request).await;
     };
-    // A browser asks first, without the token.
+    // A browser first sends a preflight request, which has no token.
     let mut response = if request.method() == Method::OPTIONS && method.is_some() {
         (StatusCode::NO_CONTENT, [(header::ACCESS_CONTROL_MAX_AGE, "600")]).into_response()
     } else {

@@ -108,7 +108,7 @@ impl Source<'_> {
         split_port(host).ok_or_else(|| Denied::InvalidHost(host.to_owned()))
     }
 
-    /// Returns whether `origin` is that of the public URL, or the address to which the request was sent.
+    /// Returns whether `origin` matches the public URL, or the address to which the request was sent.
     fn is_own_origin(&self, origin: &str, host: &str, host_port: Option<u16>) -> bool {
         if let Some(url) = self.public_url {
             if origin == url.origin().ascii_serialization() {

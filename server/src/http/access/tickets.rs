@@ -1,5 +1,5 @@
-//! A ticket lets a page without a token read one topic or pattern, on an event stream or a WebSocket. It is signed with the token
-//! of its maker's role, so replacing that token revokes it.
+//! A ticket lets a page without a token read one topic or pattern, on an event stream or a WebSocket. The ticket is signed
+//! with the token of the role that created it, so replacing that token revokes the ticket.
 
 use std::{
     sync::Arc,
@@ -27,7 +27,8 @@ use crate::{
 
 const LIFETIME: Duration = Duration::from_hours(1);
 
-/// The parameters that a request with a ticket may have. None of them joins a group, and only members send commands.
+/// The parameters that a request with a ticket may have. None of them joins a group, so the client cannot send commands,
+/// which only group members may do.
 const READING: [&str; 12] = [
     "ticket",
     "from",
@@ -57,7 +58,8 @@ from_params!(Filter {
 });
 
 impl Filter {
-    /// The first form is that of released gateways. It begins with a digit, so it never equals the second.
+    /// Returns the text that a ticket signs. Without a key filter, the text has the same form as in released gateways. This
+    /// form begins with a digit, so it never equals the JSON form that is used with a filter.
     fn signed_text(&self, end_s: u64, pattern: &str) -> String {
         match (&self.key, &self.keys) {
             (None, None) => format!("{end_s} {pattern}"),
@@ -66,7 +68,8 @@ impl Filter {
     }
 }
 
-/// Refuses a body, whose sender would believe that it limits the ticket.
+/// An extractor that refuses any request body. Otherwise the sender could wrongly believe that the body restricts the
+/// ticket.
 struct NoBody;
 
 impl<S: Send + Sync> FromRequest<S> for NoBody {

@@ -1,5 +1,5 @@
-//! Counts the errors of all retrying and dead jobs of a group. That reads every one of them, so it goes on in a task, and
-//! requests share its result.
+//! Counts the errors of all retrying and dead jobs of a group. The count must read every such job, so it runs in a
+//! background task, and requests share its result.
 
 use std::{
     cmp::Reverse,
@@ -21,15 +21,15 @@ use wiber_client::{Group, JobState, ListedJob, WorkError};
 
 use super::query_of;
 
-/// The results of this many groups are kept, and so many pages are read at once.
+/// Maximum number of groups whose results are cached. `MAX_AT_ONCE` limits the pages that are read at the same time.
 const MAX_GROUPS: usize = 64;
 const MAX_AT_ONCE: usize = 2;
-/// A count tells this many kinds apart, and names the most common ones.
+/// Maximum number of error kinds that a count distinguishes. The result lists only the `NAMED_KINDS` most common ones.
 const MAX_KINDS: usize = 10_000;
 const NAMED_KINDS: usize = 50;
-/// A result is reused for this many times as long as its count took.
+/// A result is cached for the duration of its count multiplied by this factor.
 const REUSE_FACTOR: u32 = 10;
-/// A request waits this long for a new count. Then it gets the last result, or the first part.
+/// A request waits this long for a new count. Then it gets the previous result, or the partial result of the first count.
 const PATIENCE: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Default)]
@@ -70,7 +70,7 @@ impl Tallies {
             tokio::spawn(self.count(group, tally.clone()));
         }
         let mut news = tally.subscribe();
-        // Without an end in time, the answer is what there is.
+        // If the count does not finish in time, answer with the result that is available.
         drop(timeout(PATIENCE, news.wait_for(|tally| tally.fresh_until.is_some())).await);
         let Tally { errors, failure, .. } = tally.borrow().clone();
         failure.map_or(Ok(errors), Err)
@@ -99,7 +99,7 @@ impl Tallies {
         let counting = async {
             for state in [JobState::Retrying, JobState::Dead] {
                 let mut next = Some(0);
-                // Nobody else has the tally once it is displaced.
+                // Stop if the tally was evicted from the cache. This task then holds its only sender.
                 while let Some(after) = next.filter(|_| tally.sender_count() > 1) {
                     let _turn = self.turns.acquire().await;
                     let list = group.jobs(query_of(state, after)).await?;
@@ -142,7 +142,8 @@ impl Kinds {
         let (name, line) = (kind(job), cause(job));
         self.counted += 1;
         if self.by_name.len() == MAX_KINDS && !self.by_name.contains_key(&name) {
-            // Otherwise a common error would go unnamed behind many single ones.
+            // Drop the rarer half of the kinds. Otherwise many unique errors could leave no room for a common error that
+            // appears later.
             let mut all: Vec<_> = self.by_name.drain().collect();
             all.sort_unstable_by_key(|(_, (of, _))| Reverse(of.retrying + of.dead));
             self.by_name.extend(all.into_iter().take(MAX_KINDS / 2));

@@ -1,4 +1,4 @@
-//! Makes the eight functions of `wiber_app::api` treat a script as the REST routes do.
+//! Makes the eight functions of `wiber_app::api` answer scripts in the same way as the REST routes do.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,8 @@ use crate::http::{
 use crate::request::require_utf8;
 use crate::request::{ApiError, FromParams as _};
 
-/// Refuses a key that the function would ignore although REST acts on it. Leptos redirects whoever accepts HTML, which
-/// only suits the form of a page.
+/// Refuses a key that the REST route acts on but the function would ignore. Leptos redirects every client that accepts HTML,
+/// but a redirect is right only for a page's form.
 pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Response, ApiError> {
     let Some(name) = request.uri().path().strip_prefix("/api/fn/") else {
         return Ok(next.run(request).await);

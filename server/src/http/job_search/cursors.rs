@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 use super::merge::Merge;
 
-/// The oldest searches are forgotten beyond this number, or beyond so many open queues in all of them, which take about 20 MB.
+/// Maximum number of kept searches. `MAX_QUEUES` limits the open queues of all searches together, to about 20 MB. Beyond
+/// either limit, the oldest searches are forgotten.
 const MAX_SEARCHES: usize = 1_024;
 const MAX_QUEUES: usize = 100_000;
 

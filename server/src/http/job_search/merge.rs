@@ -1,19 +1,20 @@
 //! Merges the searches of many queues by time, without I/O.
 //!
-//! Each queue has a *front*: the time of its newest match that is not answered yet, or else the time that its search has reached.
-//! Only the queue with the newest front moves. It gives its match to the answer, or takes another step. So a job is answered only when no
-//! queue can have a newer one.
+//! Each queue has a *front*: the time of its newest match that is not returned yet. Without such a match, the front is the
+//! time that the queue's search has reached. Only the queue with the newest front advances: it adds its match to the answer,
+//! or searches another step. So a job is returned only when no queue can have a newer match.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use wiber_api::search::{FoundJob, JobSearch, Unsearched};
 use wiber_protocol::job::{JobFilter, JobPage, JobRecord, ScanPlace};
 
-/// The steps in a queue grow from the first number of jobs to the second. So recent jobs come soon, also among many queues.
-/// The gateway's other reads wait for a step.
+/// The number of jobs that the first step in a queue visits. Later steps grow up to `MAX_VISITS`. So recent jobs are found
+/// quickly, even among many queues. A running step delays the gateway's other reads.
 const FIRST_VISITS: u64 = 64;
 const MAX_VISITS: u64 = 4_096;
-/// A step ends at this many matches. They stay in memory until their turn, or until the request ends.
+/// A step ends after this many matches. The matches stay in memory until they are added to the answer, or until the request
+/// ends.
 const STEP_MATCHES: u64 = 16;
 const NAMED_UNSEARCHED: usize = 20;
 /// The front of a queue before its first step.
@@ -24,7 +25,7 @@ pub(super) struct Merge {
     pub(super) filter: JobFilter,
     /// The queues that may have further matches, by their fronts and names.
     open: BTreeMap<(i64, String), Source>,
-    /// The figures of the other queues.
+    /// The totals of the queues that are no longer in `open`.
     closed: JobSearch,
 }
 
@@ -32,12 +33,12 @@ pub(super) struct Merge {
 struct Source {
     /// `None` before the first step and after the last one.
     next: Option<String>,
-    /// Here, `looked` of each place counts from the queue's newest job.
+    /// The matches that are not returned yet. The `looked` of each place is counted from the queue's newest job.
     matches: VecDeque<(ScanPlace, JobRecord)>,
     reached_ms: i64,
     looked: u64,
     stored: u64,
-    /// The serial of the job that was answered as exact.
+    /// The serial of the job that was returned as an exact match of the id.
     exact: Option<u64>,
 }
 
@@ -104,7 +105,7 @@ impl Merge {
         self.put_back(queue, source);
     }
 
-    /// Gives up the queue of the next step. With a `reason`, the answers name it.
+    /// Stops searching the queue of the next step. If `reason` is given, the answers list the queue as not searched.
     pub(super) fn skip(&mut self, reason: Option<&str>) {
         let Some(((_, queue), source)) = self.open.pop_last() else {
             return;
@@ -122,7 +123,7 @@ impl Merge {
         }
     }
 
-    /// Moves the matches to the answer that no other job can precede.
+    /// Moves matches to the answer, as long as no queue can have a newer match.
     pub(super) fn take_newest(&mut self, answer: &mut JobSearch, limit: u64) {
         while !is_full(answer, limit)
             && let Some(mut newest) = self.open.last_entry()
@@ -139,7 +140,8 @@ impl Merge {
         }
     }
 
-    /// Completes the answer. It drops the remaining matches, so that the next request finds them in their states of that time.
+    /// Completes the answer. Drops the remaining matches, so that the next request finds them again with their current
+    /// states.
     pub(super) fn pause(&mut self, answer: &mut JobSearch) {
         *answer = JobSearch {
             exact: std::mem::take(&mut answer.exact),

@@ -1,4 +1,4 @@
-//! The route `/api/attention`: what needs a person, in sentences.
+//! The route `/api/attention`, which describes the problems that need an operator's attention.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -142,10 +142,10 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
     Ok(attention)
 }
 
-/// Returns what the topics and groups need, or else what they needed last.
+/// Returns the current problems of the topics and groups. Falls back to the last known problems.
 async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
     let last = reports.last_attention.lock().clone();
-    // In an outage, a node would blame the groups for standing still.
+    // During an outage no group makes progress, and a node would report that as a problem of each group.
     if !(is_out && last.is_some()) && reports.gateway.cluster.view().nodes.iter().any(|node| node.live) {
         // A slow scan goes on in its task, so that the next request finds the result.
         let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {

@@ -117,8 +117,8 @@ async fn read_open(
     Ok(letters)
 }
 
-/// Returns `None` for a record that is not a dead letter of `group`. Anybody may publish to a dead-letter topic, so the
-/// `reason`, which every role sees, is no free text.
+/// Returns `None` for a record that is not a dead letter of `group`. The `reason` is restricted to fixed values, because
+/// anybody may publish to a dead-letter topic and every role sees the reason.
 fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
     let [topic, name, offset, deliveries, reason, ..] = ADDED_HEADERS.map(|key| record.headers.get(key));
     if (topic?, name?) != (&group.topic, &group.group) {

@@ -55,7 +55,7 @@ pub(super) async fn list(
     unless_out(gateway, listing).await
 }
 
-/// Older nodes tell the progress of only the 100 groups that are worst off.
+/// Older nodes report the progress of only the 100 groups with the worst problems.
 async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<QueueList, ApiError> {
     let queues = gateway.messages.running_client()?.queues().await?;
     let path = format!("/group-list?filter={QUEUE_GROUP}");
@@ -138,7 +138,8 @@ pub(super) async fn schedules(
     Ok(Json(page))
 }
 
-/// Nodes list a name that several queues have as `<queue>/<name>`. A schedule's own name can have that form, too.
+/// If several queues have a schedule of the same name, nodes list it as `<queue>/<name>`. A schedule's own name can have
+/// that form, too.
 async fn drop_queue_from_name(client: &Client, schedule: &mut ScheduleDetails) -> Result<(), ApiError> {
     let Some(short) = schedule.name.strip_prefix(&format!("{}/", schedule.topic)) else {
         return Ok(());

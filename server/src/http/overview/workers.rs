@@ -19,7 +19,7 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
-/// The slowdowns are reused for this time per name of job, which is about ten seconds at the cluster's limit of names.
+/// The slowdowns are cached for this time per job name. At the cluster's limit of names, the total is about ten seconds.
 const REUSE_MS_PER_NAME: u64 = 30;
 
 #[derive(JsonSchema)]

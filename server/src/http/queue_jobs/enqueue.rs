@@ -47,7 +47,7 @@ struct JobToAdd {
     /// The job's data in base64, instead of `text`.
     #[schemars(with = "Option<String>")]
     base64: Option<Vec<u8>>,
-    /// The same as `base64`, under the name that messages have for it.
+    /// An alias of `base64`. Messages use this name for the same field.
     #[schemars(with = "Option<String>")]
     data: Option<Vec<u8>>,
     headers: Option<BTreeMap<String, String>>,
@@ -278,7 +278,7 @@ async fn enqueue(
     let answers = stored.into_iter().zip(ids).zip(are_ids_made);
     let mut jobs: Vec<_> = answers
         .map(|((job, id), is_made)| AddedJob {
-            // Only the gateway's own earlier attempt can have used an id that it has made.
+            // If the gateway generated the id, a duplicate can only come from the gateway's own retry.
             duplicate: job.duplicate && !(is_made && job.id == id),
             id: job.id,
         })

@@ -71,7 +71,7 @@ struct Filter {
     kind: Option<String>,
     /// Only the jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
     unique: Option<String>,
-    /// Only the jobs whose id, name, key, data, result or error contains this text, in any case of ASCII letters.
+    /// Only the jobs whose id, name, key, data, result or error contains this text. The case of ASCII letters is ignored.
     find: Option<String>,
     /// Only the jobs that were enqueued at this time or later, in milliseconds since the Unix epoch.
     since_ms: Option<u64>,
@@ -200,7 +200,7 @@ impl<S: Send + Sync> FromRequest<S> for Selection {
         let (mut head, body) = request.into_parts();
         let QueryOf::<Self>(query) = QueryOf::from_request_parts(&mut head, state).await?;
         let JsonBody::<Self>(body) = JsonBody::from_request(Request::from_parts(head, body), state).await?;
-        // The arguments of a server function count as both.
+        // The arguments of a server function appear as both the query and the body.
         if query == Self::default() || query == body {
             Ok(body)
         } else if body == Self::default() {

@@ -168,7 +168,8 @@ async fn again(
         .await
         .map_err(|error| publish_error(error, &asked.new_id))?;
     let mut enqueued = Enqueued::default();
-    // The same id means an earlier copy of this request, and another id the job that has the unique name.
+    // If the stored id is the requested one, the job comes from this request or an earlier attempt of it. A different id
+    // belongs to the job that already holds the unique name.
     (enqueued.id, enqueued.duplicate) = (stored.id().to_owned(), stored.id() != asked.new_id);
     enqueued.serial = stored.serial();
     Ok(Json(enqueued))

@@ -1,7 +1,8 @@
-//! The routes from which the page of a job reads. No answer but a download grows with the job's data.
+//! The routes from which the page of a job reads. Except for downloads, the size of an answer does not grow with the job's
+//! data.
 //!
-//! The job is named in the query, because a browser would remove an id such as `..` from a path. A step is named by its number,
-//! because the role `look` does not get its name.
+//! The job is named in the query, because a browser would remove an id such as `..` from a path. A step is named by its
+//! number, because the role `look` does not get its name.
 
 use std::sync::Arc;
 
@@ -74,9 +75,9 @@ struct JobPart {
     id: Option<String>,
     /// The job's serial. Without it, the id names its newest job.
     serial: Option<u64>,
-    /// For a value or for children, the place of the step in the job's record, from 0.
+    /// The index of the step in the job's record, from 0. Used when reading a value or children.
     step: Option<u64>,
-    /// For a value without a `step`, whether it is the job's result instead of its data.
+    /// Whether to read the job's result instead of its data. Used when reading a value without a `step`.
     #[schemars(with = "Option<bool>")]
     result: bool,
     /// Only the children that are `open`, `done`, `dead`, `cancelled` or `lost`.
@@ -197,7 +198,7 @@ impl JobLookup {
                 (job.key, job.text) = (found.key, found.text.map(preview));
             }
         }
-        // The join keeps the end that it has counted, even if the child was retried later.
+        // The join keeps the final state that it recorded for the child, even if the child was retried later.
         if child.state.has_ended() || job.serial.is_none() {
             job.state = child.state;
         }
@@ -299,7 +300,7 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
         .state
         .map_or(vec![None], |states| states.iter().copied().map(Some).collect());
     let (mut found, mut next) = (Vec::new(), asked.part.from.or(Some(0)));
-    // One child more shows whether a full page is the last one.
+    // Read one extra child to find out whether a full page is the last one.
     while let Some(from) = next.take_if(|_| found.len() <= PAGE_CHILDREN && Instant::now() < until) {
         for state in &states {
             let (join, state, limit) = (join.clone(), *state, Some(PAGE_CHILDREN as u64 + 1));
@@ -315,13 +316,13 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
-        // The list is complete only as far as the shortest page has come.
+        // The list is complete only up to the position that the shortest page has reached.
         found.retain(|child| next.is_none_or(|next| child.position < next));
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);
     }
     let next = found.get(PAGE_CHILDREN).map(|child| child.position).or(next);
-    // One after the other, because each may have megabytes of data.
+    // Read the children one at a time, because each may have megabytes of data.
     let mut children = Vec::new();
     for child in found.into_iter().take(PAGE_CHILDREN) {
         children.push(Box::pin(asked.listed(child)).await?);

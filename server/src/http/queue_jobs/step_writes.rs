@@ -245,7 +245,8 @@ struct Report {
     fraction: f64,
     /// Up to 256 bytes.
     text: Option<String>,
-    /// Marks the last report of a run. Any other one is `too_soon` within a second of the previous report.
+    /// Marks the last report of a run. Any other report is refused as `too_soon` if it comes within a second of the previous
+    /// one.
     #[schemars(with = "Option<bool>")]
     last: bool,
 }
@@ -291,7 +292,7 @@ from_params!(Signal {
     content_type: checked(check_name),
 });
 
-/// The answer to a signal that the job has now.
+/// The answer after a signal was stored for the job.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Signalled {
     /// Always `signalled`.

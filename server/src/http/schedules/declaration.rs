@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(JsonSchema)]
 pub(super) struct Runs {
-    /// Minute, hour, day of the month, month and day of the week. With six fields, the second comes first.
+    /// Minute, hour, day of the month, month and day of the week. With six fields, the first field gives the seconds.
     cron: Option<String>,
     /// The time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`.
     zone: Option<String>,

@@ -15,7 +15,7 @@ const MAX_DEPTH: usize = 8;
 #[derive(Default)]
 pub(super) struct Fields {
     columns: Vec<String>,
-    /// A path, a sign of comparison, and a value.
+    /// `[path, comparison operator, value]` of each condition.
     conditions: Vec<[String; 3]>,
 }
 
@@ -37,7 +37,7 @@ fn field(json: &str, path: &str) -> Option<String> {
 }
 
 impl Fields {
-    /// Both texts are lists with commas.
+    /// Parses `columns` and `conditions`, which are comma-separated lists.
     pub(super) fn parse(columns: Option<&str>, conditions: Option<&str>) -> Result<Self, ApiError> {
         let [columns, conditions] = [columns, conditions].map(|list| {
             list.unwrap_or_default()

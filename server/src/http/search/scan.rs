@@ -36,7 +36,8 @@ const LISTING: Budget = Budget {
     records_per_read: 256,
 };
 
-/// Records in the order of their offsets, and the offset of the next stored record or else of the topic's end.
+/// `(records in offset order, next offset)`. The next offset is the offset of the next stored record, or the topic's end if
+/// there is none.
 pub(super) type Chunk = (Vec<RecordDetails>, u64);
 /// The matches, oldest first, and the offsets that were searched.
 type ScanResult = (Vec<Preview>, Range<u64>);

@@ -1,7 +1,7 @@
 //! Reads JSON with a text that was cut inside a character: invalid UTF-8, or half a surrogate pair as JavaScript writes it.
 //!
-//! Workers shorten their errors like that, and a refused nack would lose its delay. So an error is mended. Any other value is
-//! refused, because a message must be stored as it was sent.
+//! Workers truncate their error texts in this way, and a refused nack would lose its delay. So a broken error text is
+//! repaired. Any other broken value is refused, because a message must be stored as it was sent.
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use super::{ApiError, Pairs, shown};
 /// Returns `None` if the JSON has another fault.
 pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>> {
     let read = |mark| serde_json::from_str::<Pairs>(&mended(json, mark)).ok();
-    // A value is broken if it depends on the mark.
+    // Parse twice, with different replacement characters. A value is broken if the two results differ.
     let (Pairs(values), Pairs(others)) = (read(char::REPLACEMENT_CHARACTER)?, read('?')?);
     let broken = (values.iter().zip(&others)).find(|(pair, other)| pair != other && pair.0 != "error");
     Some(match broken {

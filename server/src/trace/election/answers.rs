@@ -11,7 +11,7 @@ pub(super) enum Answer {
     NewerLog,
     AlreadyVoted,
     LaterTerm,
-    /// Log and term allowed a yes.
+    /// The voter refused, although the candidate's log and term would have allowed the vote.
     NotYet,
     /// Both nodes are of an older version, which does not record answers.
     Unknown,

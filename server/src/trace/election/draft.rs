@@ -4,7 +4,7 @@ use wiber_api::election::{ElectionArrow, ElectionNode, ElectionRole, ElectionSte
 
 pub(super) enum Change {
     Role(ElectionRole),
-    /// A node that was not heard is a follower from now on.
+    /// A node that was silent so far is shown as a follower from now on.
     Heard,
     Term(u64),
     LastIndex(Option<u64>),

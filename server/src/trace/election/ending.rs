@@ -123,7 +123,7 @@ pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft>
     let winner = facts
         .winner
         .filter(|winner| *winner != old && (discarded.is_some() || !facts.took_part(old)))?;
-    // After an outage, an earlier step has told of its start.
+    // After an outage, an earlier step has already described the old leader's restart.
     if facts.had_outage()
         && discarded.is_none()
         && facts

@@ -11,7 +11,7 @@ use crate::trace::{
 
 /// The requests of one node within this time are one round. A node repeats a failed round after 20 ms at the earliest.
 const ROUND_US: i64 = 15_000;
-/// A round of pre-votes that lies further before the first vote did not lead to this election.
+/// Maximum time between a round of pre-votes and the first vote. An earlier round did not lead to this election.
 const MAX_PRE_VOTE_AGE_US: i64 = 2_000_000;
 
 /// Why an election began.
@@ -88,7 +88,7 @@ fn last_round<'a>(
 }
 
 impl<'a> ElectionFacts<'a> {
-    /// Returns when the process began that takes part in this election as `node`.
+    /// Returns the start time of the process that took part in this election as `node`.
     pub(super) fn started_us(&self, node: &str) -> Option<i64> {
         let event = self.events.iter().find(|event| event.node == node)?;
         Some(self.shifts.time(event) - (event.ts_us - event.epoch))
@@ -191,8 +191,8 @@ impl<'a> ElectionFacts<'a> {
         facts
     }
 
-    /// Returns the rounds that the replay shows: those of the candidates, and one more that was refused. The trials of
-    /// other nodes changed nothing.
+    /// Returns the rounds that the replay shows: the candidates' rounds, and one more round that was refused. The attempts
+    /// of other nodes had no effect.
     fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {

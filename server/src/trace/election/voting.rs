@@ -118,7 +118,7 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
         explanation,
     );
     for rpc in rpcs {
-        // Without a winner, an answer that never arrived can be the reason.
+        // If the election has no winner, a lost answer may be the reason.
         draft = draft.arrow(
             [rpc.to, round.asker],
             speech,

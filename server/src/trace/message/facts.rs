@@ -11,7 +11,7 @@ use wiber_protocol::{
 use super::Subject;
 use crate::trace::{exchange::Exchange, roster::Roster};
 
-/// Maximum number of deliveries that are shown. The earliest ones are.
+/// Maximum number of deliveries that are shown. The earliest deliveries are chosen.
 const MAX_DELIVERIES: usize = 4;
 
 /// How one node stored the message's entry.
@@ -30,7 +30,7 @@ pub(super) struct MessageFacts<'a> {
     pub(super) leader: Option<&'a str>,
     pub(super) forward: Option<Exchange<'a>>,
     pub(super) replicas: Vec<Replica<'a>>,
-    /// The decision of a leader, which may be a later one.
+    /// The event in which a leader committed the entry. This may be a later leader than `leader`.
     pub(super) commit: Option<&'a TraceEvent>,
     pub(super) acknowledgement: Option<&'a TraceEvent>,
     pub(super) deliveries: Vec<&'a TraceEvent>,
@@ -76,7 +76,7 @@ impl<'a> MessageFacts<'a> {
             |event: &TraceEvent| has_entry(event, subject.index) || has_record(event, subject.lamport);
         let about: Vec<&TraceEvent> = events.iter().copied().filter(|event| is_about(event)).collect();
         let of_kind = |kind| about.iter().copied().filter(move |event| event.kind == kind);
-        // An entry of an earlier term at the same index was another one, and was discarded.
+        // An entry at the same index with an earlier term is a different entry, which was discarded.
         let exact = of_kind(EventKind::Append).filter(|event| event.log_index == Some(subject.index));
         let term = of_kind(EventKind::Apply)
             .chain(exact)
@@ -120,7 +120,7 @@ impl<'a> MessageFacts<'a> {
         };
 
         let acknowledgement = about.iter().copied().find(|event| is_acknowledgement(event));
-        // A later leader repeats the commit. It has decided only if no node knew of an earlier decision.
+        // A later leader commits the entry again. Its commit counts only if no node knew of an earlier commit.
         let first_term = if acknowledgement.is_some() {
             term
         } else {
@@ -153,7 +153,7 @@ impl<'a> MessageFacts<'a> {
         self.replicas.iter().filter(|replica| replica.is_voter).count()
     }
 
-    /// Returns the commit if another leader made it than the one that created the entry.
+    /// Returns the commit event, if the entry was created by one leader and committed by another.
     pub(super) fn inherited_commit(&self) -> Option<&'a TraceEvent> {
         self.commit
             .filter(|commit| self.leader.is_some_and(|leader| leader != commit.node))

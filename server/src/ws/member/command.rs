@@ -38,7 +38,7 @@ pub(super) enum Answer {
 /// A valid command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MemberCommand {
-    /// The first two need no receipt, so they work in every log format.
+    /// This variant and the next one need no receipt, so they work in every log format.
     Ack {
         first: u64,
         last: u64,
@@ -77,7 +77,7 @@ const TARGET: &str = "an offset or a receipt";
 
 fn target(value: &Value) -> Option<Target> {
     match value {
-        // This is an offset in quotes, and no receipt.
+        // A number in quotes is an offset, not a receipt.
         Value::String(text) if text.parse::<u64>().is_ok() => None,
         Value::String(receipt) => Some(Target::Receipt(receipt.clone())),
         other => other.as_u64().map(Target::Offset),

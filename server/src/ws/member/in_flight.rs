@@ -50,7 +50,7 @@ impl InFlight {
         }
     }
 
-    /// Notes an answer. Returns whether the record had none before.
+    /// Marks the record as answered. Returns whether it was unanswered before.
     pub(super) fn take(&mut self, offset: u64) -> bool {
         self.0
             .get_mut(&offset)
@@ -61,7 +61,7 @@ impl InFlight {
         self.0.get(&offset)?.receipt.clone()
     }
 
-    /// Returns the highest offset without an answer that was delivered up to the time `until`.
+    /// Returns the highest unanswered offset among the records that were delivered up to the time `until`.
     pub(super) fn highest_open(&self, until: Instant) -> Option<u64> {
         let (offset, _) = self.0.iter().rfind(|(_, of)| of.is_open && of.at <= until)?;
         Some(*offset)

@@ -91,7 +91,7 @@ impl<T: Send + 'static> Running<T> {
         self.last_number += 1;
         let (number, task) = (self.last_number, self.task.get_or_insert_with(Task::spawn));
         self.about.insert(number, about);
-        // The queue has room for all admitted commands. If the task has panicked, `next` tells.
+        // The queue has room for all admitted commands. If the task has panicked, `next` reports the panic.
         drop(
             task.commands
                 .try_send(command.map(move |result| (number, result)).boxed()),

@@ -1,7 +1,7 @@
-//! A socket's membership, which tells the node at its end which records have reached the worker.
+//! A socket's membership in a group. When the membership ends, it tells the node which records have reached the worker.
 //!
-//! The node has sent more: some are on their way, or wait in the gateway. Those lose no attempt. If the socket ends because
-//! the gateway shuts down, the worker still runs its jobs, and keeps them.
+//! The node may have sent further records, which are still in transit or wait in the gateway. These records do not lose a
+//! delivery attempt. If the socket ends because the gateway shuts down, the worker keeps its jobs and continues to run them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides when the list loads without the user: after a change of the URL, new messages, deletions and failures.
+//! Decides when the list reloads automatically: after a change of the URL, new messages, deletions and failures.
 
 use leptos::prelude::*;
 
@@ -8,9 +8,9 @@ use crate::{
     topic::{list::request::Request, place::Place},
 };
 
-/// The least time between two looks for deleted messages within the window, in seconds.
+/// The minimum time between two checks for deleted messages within the window, in seconds.
 const RECHECK_S: u32 = 2;
-/// The same for the result of a search, which costs the gateway more.
+/// Like `RECHECK_S`, but for search results, which are more expensive for the gateway to check.
 const RECHECK_SEARCH_S: u32 = 10;
 
 pub(super) fn watch(feed: Feed) {
@@ -106,7 +106,8 @@ fn follow_news(feed: Feed) {
     });
 }
 
-/// Expiry, compaction and a purge by key delete messages within the window. The topic's counts reveal that.
+/// Rechecks the window when the topic's counts show that messages were deleted. Expiry, compaction and a purge by key can
+/// delete messages within the window.
 fn follow_deletions(feed: Feed) {
     let deleted = memo(move || {
         let topic = feed.topic.details.get()?;
@@ -119,7 +120,7 @@ fn follow_deletions(feed: Feed) {
         if now_s < due_s.get_value() || !is_idle(feed) {
             return;
         }
-        // A pass over large messages takes several requests. It ends before the next one begins.
+        // Rechecking large messages takes several requests. Finish one recheck before starting the next.
         if feed.unchecked.get_untracked().is_none() && deleted != checked.get_value() {
             checked.set_value(deleted);
             feed.unchecked.set(deleted.map(|_| 0));

@@ -189,7 +189,7 @@ impl NatsConsumer {
         self.look(&own, |consumer, _| own.searched(consumer))
     }
 
-    /// Looks at the consumer's state. Returns `None` if the consumer is deleted.
+    /// Calls `look` with the consumer's state. Returns `None` if the consumer is deleted.
     pub(crate) fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
         self.look(&self.own.lock(), |consumer, _| look(consumer))
     }

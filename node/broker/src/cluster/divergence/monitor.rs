@@ -1,4 +1,4 @@
-//! Keeps the comparisons with all other members up to date, and decides what follows from a conflict.
+//! Keeps comparing this node's log with the logs of all other members, and decides how to react to a conflict.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -66,8 +66,9 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // No quick retries while the member's disk hangs, or while a new data folder has its address. Both may last for
-        // days, and the requests would take a slow link's time from the node that is copying the log.
+        // Do not retry quickly while the member's disk hangs, or while a node with a new data folder runs at the member's
+        // address. Both may last for days. On a slow link, the retries would take bandwidth from the node that is copying
+        // the log.
         let is_replaced = || {
             let found = link
                 .connected()
@@ -177,7 +178,7 @@ async fn compare(
     Ok((committed, Agreement::Differs { from }))
 }
 
-/// Finds the first entry that differs. The entry `differs` is known to differ.
+/// Finds the first entry at which the two logs differ. `differs` is an entry that is already known to differ.
 async fn first_difference(
     replica: &Replica,
     link: &Link,

@@ -1,5 +1,5 @@
-//! Describes a conflict between committed logs for the administrator: what differs, what only this node has, and the
-//! ways out.
+//! Describes a conflict between committed logs for the administrator: what differs, what only this node has, and how to
+//! recover.
 
 use wiber_protocol::ids::RaftId;
 

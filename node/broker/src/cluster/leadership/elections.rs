@@ -35,7 +35,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
         return false;
     }
     match replica.raft.state(|state| state.leader()) {
-        // The founder of a new cluster stands first, so that the first election has no split vote.
+        // The founder of a new cluster becomes a candidate first, so that the first election has no split vote.
         None if replica.raft.state(|state| state.term()) == 0 => {
             return replica.started.elapsed() >= replica.timings.founder_head_start;
         }

@@ -101,7 +101,7 @@ fn answers(replica: &Replica) -> Answers {
     })
 }
 
-/// Sends no heartbeats for a while, so that the voters that this leader reaches can elect another one. Returns early
+/// Sends no heartbeats for a while, so that the voters that still hear this leader can elect a new leader. Returns early
 /// when this node no longer leads.
 async fn pause_heartbeats(replica: &Replica) {
     replica.heartbeats_paused.store(true, Ordering::Relaxed);

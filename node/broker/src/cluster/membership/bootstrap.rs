@@ -1,5 +1,5 @@
-//! Holds the first election of a new cluster. The founder, which is the member with the smallest name, stands at once.
-//! The other members stand only after its head start, see [`crate::cluster::leadership::elections`].
+//! Holds the first election of a new cluster. The founder, which is the member with the smallest name, becomes a candidate
+//! at once. The other members wait until the founder's head start is over, see [`crate::cluster::leadership::elections`].
 
 use std::time::Duration;
 

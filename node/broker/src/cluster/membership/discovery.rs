@@ -176,7 +176,8 @@ impl Discovery {
         Ok(())
     }
 
-    /// Tells the other founding members of the new cluster. A member that misses this finds the cluster by its probes.
+    /// Announces the new cluster to the other founding members. A member that misses the announcement finds the cluster
+    /// through its own probes.
     async fn announce(&self, formed: &FormedCluster) {
         let members = formed.founding.members.values();
         let others = members.filter(|member| member.name != self.own.name);

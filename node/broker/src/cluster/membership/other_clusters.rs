@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// The pause between two looks at the other nodes.
+/// The pause between two checks of the other nodes.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct OtherClusters {

@@ -12,8 +12,8 @@ use wiber_storage::{Damage, Log, LogOptions, NoObserver, OpenError, RealDisk};
 use super::losses::Losses;
 use crate::index;
 
-/// Cuts a damaged log at the entry `given_up`, and returns whether it was damaged. Fails if the damage is elsewhere, or if
-/// one of the `others` runs: it may have an intact copy.
+/// Truncates a damaged log at the entry `given_up`, and returns whether the log was damaged. Fails if the damage is
+/// elsewhere. Also fails if a node in `others` is running, because that node may have an intact copy.
 pub(super) fn damaged(
     folder: &DataDir,
     options: &LogOptions,

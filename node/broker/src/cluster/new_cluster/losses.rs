@@ -1,5 +1,5 @@
-//! Describes the log entries that an operator gives up. It counts requests: only `apply` could tell which of them were
-//! duplicates or refused.
+//! Describes the log entries that an operator gives up. The counts include all requests, because only `apply` could tell
+//! which requests were duplicates or refused.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +39,7 @@ impl Losses {
             let entries = log.read(next, last + 1, APPEND_BYTES)?;
             next = entries.last().context("the log ends early")?.index + 1;
             for stored in entries {
-                // The bug that stops the nodes may be in the decoder.
+                // Catch panics, because the bug that crashes the nodes may be in the decoder.
                 match std::panic::catch_unwind(|| Change::decode(&Entry::decode(stored.bytes)?)) {
                     Ok(Ok(Change::Records(batch))) => {
                         batch.records.into_iter().for_each(|record| losses.add(record));

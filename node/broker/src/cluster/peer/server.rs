@@ -65,7 +65,7 @@ pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>
 }
 
 /// Tells the peer regularly that a large request is still arriving, so that the peer keeps waiting for the answer. The
-/// notice has the form of an answer to no request, which every release takes as a sign of life.
+/// notice is a response that matches no request. Every release treats such a response as a sign of life.
 ///
 /// `first` is the header of the peer's first request.
 async fn report_arrivals(
@@ -82,7 +82,8 @@ async fn report_arrivals(
         else {
             continue;
         };
-        // The leader's heartbeats wait behind its large request.
+        // The leader's heartbeats are queued behind its large request, so the arriving data counts as contact with the
+        // leader.
         if let Some(replica) = server.replica.get()
             && replica.raft.state(|state| state.leader()) == Some(first.from)
         {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
-/// The pause between two questions to the other nodes.
+/// The pause between two rounds of requests to the other nodes.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The number of initial rounds in which a missing answer from the other nodes is not reported, because connecting to
 /// them takes a moment.

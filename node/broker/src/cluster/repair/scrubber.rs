@@ -1,4 +1,5 @@
-//! Reads the whole log and all other files of a node again and again, slowly, to find damage while other nodes still have intact copies.
+//! Slowly and continuously rereads the log and all other files of a node, to find damage while other nodes still have intact
+//! copies.
 
 use std::{sync::Arc, time::Duration};
 

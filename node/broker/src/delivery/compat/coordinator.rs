@@ -296,8 +296,8 @@ impl Coordinator {
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
         // The plan uses capacity that pending acknowledgements will free. But a member may leave as soon as its
-        // acknowledgement is confirmed. A record sent there on its last attempt would then become a dead letter
-        // unprocessed. If the plan has such a record, plan again without that capacity.
+        // acknowledgement is confirmed. A record sent to that member on its last attempt would then become a dead letter
+        // without being processed. If the plan has such a record, plan again without the freed capacity.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };

@@ -15,8 +15,8 @@ use crate::{
     write::{PublishResult, Stamper},
 };
 
-/// If other members change a group's settings at the same time, a member tries this many times to set its own. Then it
-/// accepts the current settings.
+/// Maximum number of attempts that a member makes to set a group's settings while other members change them too. After the
+/// last attempt, the member accepts the current settings.
 const MAX_CHANGES: usize = 3;
 
 /// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.

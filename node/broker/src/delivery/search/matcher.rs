@@ -41,7 +41,7 @@ impl<'a> Matcher<'a> {
             .ended_ms
             .filter(|_| record.state == JobStatus::Dead)
             .or(record.enqueued_ms);
-        // The key, and so the lane, is unknown once the data has gone.
+        // Once the job's data is deleted, its key is unknown, and therefore its lane too.
         let is_in_lane =
             |lane: &str| job.data.is_some() && lane_of(record.key.as_deref(), self.lane_parts) == lane;
         // Skip jobs without an id. They date from before log format 5, and their data has been deleted.

@@ -94,7 +94,8 @@ impl Replica {
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Listed)
             .await?
             .pop();
-        // The id of a duplicate leads to a job whose texts do not contain that id.
+        // Do not check the search text here. A duplicate's id resolves to the original job, whose texts do not contain that
+        // id.
         let job = job.filter(|job| matcher.matches_fields(job));
         Ok(job.map(|job| {
             Box::new((

@@ -26,7 +26,7 @@ use crate::index::{Damage, file::checksum};
 const VERSION: u64 = 1;
 const PREFIX_BYTES: u32 = 8;
 const SLOT_BYTES: u32 = 12;
-/// So many consecutive offsets of a topic share a bucket.
+/// The number of consecutive offsets of a topic that share a bucket.
 const BLOCK_OFFSETS: u64 = 64;
 /// The average number of rows in a bucket.
 const BUCKET_ROWS: usize = 16;
@@ -51,14 +51,14 @@ impl TopicHash {
     }
 }
 
-/// What a reader needs besides a record's own bytes.
+/// One record's row in a locator: the metadata that a reader needs in addition to the record's bytes.
 pub(crate) struct Row {
     pub offset: u64,
-    /// The entry that has the record now, and the record's bytes in that entry.
+    /// The position of the entry that currently holds the record, and of the record's bytes within that entry.
     pub place: FramePosition,
     pub bytes: Range<usize>,
     pub checksum: u32,
-    /// The final Lamport time minus the one in the record.
+    /// The record's final Lamport time minus the Lamport time encoded in the record.
     pub lamport_gain: u64,
     /// The entry to which the record was first written.
     pub origin: LogId,
@@ -84,7 +84,7 @@ impl Locator {
         self.buckets == 0
     }
 
-    /// `created_index` tells the topic from a deleted one with the same name.
+    /// Hashes a topic. `created_index` distinguishes the topic from a deleted topic with the same name.
     pub(crate) fn hash(&self, topic: &str, created_index: u64) -> TopicHash {
         let mut key = [0; blake3::KEY_LEN];
         key[..8].copy_from_slice(&self.log_hash.to_le_bytes());
@@ -145,12 +145,13 @@ impl Locator {
             }
         }
         rows.sort_by_key(|row| row.offset);
-        // A record can be there both in its first entry and in a chunk.
+        // A record can have two rows: one for its original entry, and one for its copy in a chunk.
         rows.dedup_by_key(|row| row.offset);
         Ok(rows)
     }
 
-    /// The checksum is wrong for a bucket of another file or slot, and for a slot of zeros.
+    /// Returns a bucket's checksum. It is seeded with the log hash and the bucket number, so it also detects a bucket from
+    /// another file or slot, and a zero-filled slot.
     #[expect(clippy::cast_possible_truncation, reason = "it is a hash")]
     fn bucket_checksum(&self, bucket: u32, bytes: &[u8]) -> u32 {
         crc32c::crc32c_append(self.log_hash as u32 ^ bucket, bytes)

@@ -1,8 +1,8 @@
 //! Keeps a leader from sending entries that a follower already has, or cannot use yet.
 //!
-//! The engine finds the end of a follower's log by binary search, and sends entries with each attempt. It also repeats
-//! the entries whose answers were lost. On a slow link, that can cost many times what the follower lacks. So the leader
-//! first asks with appends that have no entries: a follower accepts such an append only if it has the previous entry.
+//! The engine finds the end of a follower's log by binary search, and sends entries with each attempt. It also resends the
+//! entries whose answers were lost. On a slow link, the engine can thus send many times more data than the follower lacks.
+//! So the leader first probes with empty appends: a follower accepts an empty append only if it has the previous entry.
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -19,7 +19,8 @@ use crate::raft::{
 type Append = AppendEntriesRequest<TypeConfig>;
 type Answer = Rpc<AppendResult<TypeConfig>>;
 
-/// A smaller append is sent without asking, which saves round trips after an election.
+/// An append below this size is sent without first asking which entries the follower has. This saves round trips after an
+/// election.
 const MIN_BYTES: usize = 4 << 10;
 
 pub(super) fn size_bytes(append: &Append) -> usize {
@@ -30,8 +31,8 @@ pub(super) fn size_bytes(append: &Append) -> usize {
         .sum()
 }
 
-/// Removes the entries that the peer already has from `append`. Breaks with the answer if nothing needs to be sent. No
-/// other append may be under way.
+/// Removes from `append` the entries that the peer already has. Returns `Break` with the answer if nothing needs to be sent.
+/// No other append may be in flight.
 pub(super) async fn skip<C: PeerCheck>(
     peer: &Peer<C>,
     append: &mut Append,
@@ -44,7 +45,8 @@ pub(super) async fn skip<C: PeerCheck>(
         Ok(Ok(_)) => {}
         refused => return ControlFlow::Break(refused),
     }
-    // The peer has the first `held` entries, and lacks those from `lacked` on. Usually it has none or all.
+    // The peer has the first `held` entries, and lacks the entries from `lacked` on. Usually it has either none or all of
+    // the entries.
     let count = append.entries.len();
     let (mut held, mut lacked) = (0, count);
     while held < lacked {

@@ -74,7 +74,7 @@ impl PatternCursor {
     pub(super) async fn deleted_after(&mut self, replica: &Replica) -> Option<u64> {
         let unchecked = self.unchecked_index.as_mut()?;
         let place = std::mem::replace(&mut self.checked_place, self.place);
-        // The box keeps the check out of the memory of an idle subscription.
+        // Box this future, so that it does not enlarge the future of an idle subscription.
         Box::pin(replica.misses_deleted(&self.pattern, place, unchecked))
             .await
             .then_some(place.lamport)

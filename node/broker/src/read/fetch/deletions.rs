@@ -1,7 +1,7 @@
 //! Detects when a reader of a pattern misses records because of a purge, a deleted topic or a topic's own limits.
 //!
-//! As for a reader of one topic, only deletions at a topic's start count. The times of deleted records are not kept, so a doubt
-//! counts as a loss.
+//! Only deletions at a topic's start count, just as for a reader of one topic. The times of deleted records are not kept, so
+//! a loss is reported whenever it cannot be ruled out.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,7 +11,8 @@ use wiber_state::{State, Topic};
 use super::{FetchError, LogPlace};
 use crate::replica::Replica;
 
-/// One record is read for each topic that may have a loss. More such topics count as a loss without a read.
+/// Maximum number of topics that are checked for missed records. Each check reads one record. If more topics need a check, a
+/// loss is reported without reading.
 const MAX_SUSPECTS: usize = 16;
 
 impl Replica {
@@ -58,7 +59,7 @@ impl Replica {
             return true;
         }
         for topic in suspects {
-            // A failed read leaves the doubt.
+            // If the read fails, a loss cannot be ruled out.
             if !self.begins_by(&topic, place.lamport).await.unwrap_or(false) {
                 return true;
             }

@@ -120,7 +120,7 @@ impl Page {
         Ok(None)
     }
 
-    /// Returns whether a locator finds records faster than a search of `entry`, although that is in memory.
+    /// Returns whether using a locator is faster than searching `entry`, even though the entry is in memory.
     fn prefers_locator(&self, entry: &Entry) -> bool {
         let has_rows = |index: &Arc<Index>| {
             let locator = index.locators.covering(entry.log_id.index);

@@ -1,6 +1,6 @@
 //! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them.
-//! Records deleted for any other reason are the subject of `deletions.rs`: one topic's settings must not end a subscription
-//! to many topics.
+//! `deletions.rs` handles all other deletions separately, because one topic's settings must not end a subscription to many
+//! topics.
 
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{Age, Topic};

@@ -1,8 +1,9 @@
-//! The terms of the log in `/status`. They show where two logs diverge, however long ago that was.
+//! Lists the terms of the log's entries for `/status`. They show where two logs diverge, even if the logs diverged long ago.
 
 use wiber_protocol::status::{STATUS_TERMS, TermRun};
 
-/// Returns the newest runs of a log that ends at `last_index`. `starts` has the first index and the term of each run.
+/// Returns the newest runs of a log that ends at `last_index`. A *run* is a series of entries with the same term. `starts`
+/// lists `(first index, term)` for each run.
 pub(super) fn newest(starts: &[(u64, u64)], last_index: u64) -> Vec<TermRun> {
     let starts = &starts[starts.len().saturating_sub(STATUS_TERMS)..];
     let ends = starts

@@ -20,7 +20,8 @@ use crate::{
     write::PublishResult,
 };
 
-/// How often a write may lose against other writes of the same key. After that, the client is told to try again.
+/// Maximum number of attempts for a write that conflicts with other writes of the same key. After the last attempt, the
+/// client is told to try again.
 pub(super) const ATTEMPTS: usize = 16;
 
 /// Why a read marker or the removal of a user was not stored.
@@ -39,9 +40,9 @@ pub enum NotStored {
 /// A hidden topic with one record for each key.
 pub(super) struct HiddenTopic {
     pub name: &'static str,
-    /// The keys take at most one in this many of the cluster's tracked records.
+    /// Limits the topic's keys to `1 / share_of_tracked` of the cluster's limit for tracked records.
     pub share_of_tracked: u64,
-    /// Which key gives way at that limit.
+    /// Which key is discarded when the topic has reached its limit of keys.
     pub discard: Discard,
 }
 
@@ -53,7 +54,8 @@ pub(super) struct KeyWrite {
 }
 
 impl HiddenTopic {
-    /// Returns the change that gives the topic its budget, unless it has that budget.
+    /// Returns the change that creates or updates the topic with its limit of keys. Returns `None` if the topic already has
+    /// the right settings.
     fn budget_change(&self, state: &State) -> Option<TopicAction> {
         let mut settings = TopicPolicy::DEFAULT;
         (settings.keep_per_key, settings.discard) = (Some(1), self.discard);
@@ -92,8 +94,8 @@ impl HiddenTopic {
 }
 
 impl Session {
-    /// Commits `writes` together, and returns whether all are stored. After `false`, the state has changed, and another attempt
-    /// can succeed.
+    /// Commits `writes` together, and returns whether all are stored. `false` means that the state has changed meanwhile,
+    /// and that a retry can succeed.
     pub(super) async fn write_hidden(
         &self,
         replica: &Replica,

@@ -24,7 +24,7 @@ const MARKERS: HiddenTopic = HiddenTopic {
     discard: Discard::Old,
 };
 
-/// Returns the offset in a marker's body, or 0 if the topic's offsets have begun again since it was written.
+/// Returns the offset in a marker's body, or 0 if the topic's offsets have restarted since the marker was written.
 pub(super) fn offset_in(body: &[u8], origin: u64) -> u64 {
     let offset = body.strip_prefix(format!("{origin} ").as_bytes());
     offset
@@ -33,8 +33,9 @@ pub(super) fn offset_in(body: &[u8], origin: u64) -> u64 {
 }
 
 impl Session {
-    /// Moves markers with one commit, and returns where each stands. A marker never moves back, nor past the end. Like an
-    /// acknowledgement, this needs the right to read the topics. After an error, some of the markers may have moved.
+    /// Moves read markers in one commit, and returns the resulting offset of each marker. A marker never moves backwards or
+    /// past the end of its topic. Like an acknowledgement, this needs the right to read the topics. After an error, some of
+    /// the markers may have moved.
     pub async fn mark_read(&self, marks: &[Mark]) -> Result<Vec<u64>, NotStored> {
         let mut offsets = BTreeMap::new();
         for mark in marks {

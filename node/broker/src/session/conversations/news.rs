@@ -19,7 +19,8 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Returns the news behind `after`, and waits a short time if there is none. Without `after`, returns the current position.
+    /// Returns the news that follow the position `after`, and waits a short time if there is none. If `after` is `None`,
+    /// returns only the current position.
     pub async fn news(&self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
         self.rights.check_follow(">")?;
         let Some(after) = after else {
@@ -46,7 +47,8 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // The state can be one entry ahead of the news. It counts only while this process has announced no entry.
+    // The state can be one entry ahead of the news. So use the state's applied index only until this process has announced
+    // its first entry.
     let (loaded, announced) = (replica.applied_index(), *replica.watermarks.applied().borrow());
     let applied = if announced == 0 { loaded } else { announced };
     let mut page = replica.watermarks.conversations.page(after.log_index, applied);

@@ -15,7 +15,7 @@ use crate::{
     session::{ReadError, Session},
 };
 
-/// A token can last any time, so an old removal never gives way to a new one.
+/// An old removal is never discarded to make room for a new one, because a token's lifetime has no limit.
 const REMOVALS: HiddenTopic = HiddenTopic {
     name: REMOVALS_TOPIC,
     share_of_tracked: 20,

@@ -35,7 +35,7 @@ pub(super) struct ManagedConsumer<'a> {
 }
 
 impl<'a> Stream<'a> {
-    /// Calls `look` with the consumer `name`, whether that exists only on this node or in the replicated state.
+    /// Calls `look` with the consumer `name`. The consumer may be local to this node, or in the replicated state.
     pub(super) fn with_consumer<T>(
         &self,
         name: &str,
@@ -228,8 +228,8 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Returns whether an update of a consumer could lose messages. A short `inactive_threshold` would delete the consumer,
-/// another filter would skip messages, and other rules could reorder or drop them.
+/// Returns whether an update of a consumer could lose messages. A short `inactive_threshold` would delete the consumer, a
+/// changed filter would skip messages, and changed rules could reorder or drop messages.
 fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
     new.durable_name != old.durable_name
         || new.inactive_time() != old.inactive_time()

@@ -1,7 +1,8 @@
 //! Decides who may cancel or replace a delayed message.
 //!
-//! If the right depends on the message, the node reads the message, and refuses an unknown id. Another message can take the
-//! id before the commit. So from log format 6 on, the record says what was checked, and `apply` cancels nothing else.
+//! If the right depends on the message, the node reads the message, and refuses an unknown id. But another message can reuse
+//! the id between this check and the commit. So from log format 6 on, the cancellation record describes the checked message,
+//! and `apply` cancels no other message.
 
 use wiber_protocol::{
     job::FLOWS_FORMAT,
@@ -18,7 +19,7 @@ use crate::{
     session::Session,
 };
 
-/// A user's rights to cancel the delayed messages of one topic. [`Writer::cancel`] takes them.
+/// A user's rights to cancel the delayed messages of one topic. Pass this value to [`Writer::cancel`].
 pub struct Cancelling<'a> {
     change: &'a TopicCommand<'a>,
     id: &'a str,
@@ -36,7 +37,7 @@ impl Cancelling<'_> {
 }
 
 impl Session {
-    /// Returns the condition under which `apply` may cancel the message, if there is one.
+    /// Returns the condition under which `apply` may cancel the message, or `None` if no condition applies.
     async fn check_cancel(&self, request: Cancelling<'_>) -> Result<Option<Cancellable>, WriteError> {
         let Cancelling {
             change,
@@ -52,7 +53,7 @@ impl Session {
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
-        // A repeat only gets its first answer, so its condition fits no message.
+        // A repeated request only gets the answer of its first attempt. So give it a condition that matches no message.
         let origin = if replica.state.read().is_repeated_change(&record) {
             None
         } else {
@@ -68,7 +69,8 @@ impl Session {
         Ok(Some(Cancellable::At { log_index, ordinal }))
     }
 
-    /// Returns which jobs of other users a job with the name `unique` may replace. `only_own` spares their delayed jobs.
+    /// Returns which jobs of other users a job with the name `unique` may replace. If `only_own` is set, the delayed jobs of
+    /// other users are not replaced.
     pub(super) async fn may_replace(
         &self,
         queue: &str,

@@ -18,7 +18,8 @@ pub struct RecordNames {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
-    /// The messages of steps that can be refused as duplicates, as `(index of the step, own index, message)`.
+    /// The messages that belong to a step and can be refused as duplicates, as `(index of the step, index of the message,
+    /// message)`.
     pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 

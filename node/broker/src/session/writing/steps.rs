@@ -19,8 +19,8 @@ use crate::{
     refusal::AccessError,
 };
 
-/// The `keep_result` of a child that has asked for no result. A worker sends a result only if the job asks for one, and
-/// the parent needs it. The result stays while the parent is open, however short this time is.
+/// The `keep_result` that is given to a child job that does not ask for a result. The parent needs the result, but a worker
+/// sends it only if the job asks for it. The result is kept while the parent is open, even after this time has passed.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
 /// A handler's request about a step, after it has passed the rights check. The check runs before the step's value and
@@ -94,8 +94,9 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored. Counting too few only makes the log entry larger. So count
-                // none unless this node knows the delivery: it may have missed a retry that needs the children again.
+                // Count the children that are already stored. Counting too few is safe: it only makes the log entry larger.
+                // So count none if this node does not know the delivery, because the node may have missed a retry that needs
+                // the children again.
                 let state = replica.state.read();
                 let group = state
                     .consumers

@@ -67,8 +67,9 @@ impl Session {
         (named, result)
     }
 
-    /// Gives the refusal of a step also to the duplicate messages that have caused it, so that the worker can leave
-    /// them out. `apply` does not name them. A node that cannot catch up names none.
+    /// If a step was refused because of duplicate messages, copies the refusal to the outcomes of those messages, so that
+    /// the worker can leave them out. `apply` does not report which messages are duplicates. If this node cannot catch up,
+    /// it marks no message.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;

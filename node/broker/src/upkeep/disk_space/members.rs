@@ -112,8 +112,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // This mutant reports no pressure, to imitate a large log. There the reserve is less than 1% of the log, so
-        // filling the reserve would not trigger cleaning.
+        // This mutant reports no pressure, to imitate a large log. In a large log, the reserve is less than 1% of the log's
+        // size, so filling the reserve would not trigger cleaning.
         return Pressure::default();
     }
     let space = &replica.disk_space;

@@ -16,8 +16,8 @@ use crate::{
     read::live::{LiveReader, deleted, invalid},
 };
 
-/// A topic with more bytes than this in a locator's entries is *dense*, and gets no rows. Its readers waste little when
-/// they load whole entries.
+/// A topic is *dense* if it has more than this many bytes in the entries that a locator covers. The locator has no rows for
+/// a dense topic, because the topic's readers waste little by loading whole entries.
 pub(super) const DENSE_BYTES: usize = 1 << 20;
 const STEP_BYTES: usize = 1 << 20;
 
@@ -27,7 +27,7 @@ pub(super) struct Scan {
     /// The tables of the entries' index segment, once it is sealed.
     tables: Option<Tables>,
     draft: Draft,
-    /// The bytes of each topic so far, by its tag.
+    /// The number of bytes scanned so far for each topic, keyed by the topic's tag.
     topic_bytes: HashMap<u32, usize>,
     dense_tags: Vec<u32>,
 }
@@ -40,13 +40,15 @@ struct EntryBatch {
     start: usize,
 }
 
-/// Returns a topic unless it is a queue. Workers take a queue's entries whole.
+/// Returns the topic `name`, or `None` if it is a queue. A queue needs no locator, because its deliveries load whole
+/// entries.
 fn listed<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
     state.topics.get(name).filter(|topic| !topic.deletes_done())
 }
 
 impl Scan {
-    /// The entries must belong to one index segment. Here and in each step, `NotFound` means that they are deleted.
+    /// Starts a scan of `entries`, which must belong to one index segment. If this function or a later step fails with
+    /// `NotFound`, the entries have been deleted.
     pub(super) fn new(reader: LiveReader, entries: RangeInclusive<u64>) -> io::Result<Self> {
         let (first, last) = entries.into_inner();
         let place = reader.log.places_of(&reader.log.read(last, last + 1, 0)?)?.pop();
@@ -117,7 +119,7 @@ impl Scan {
         }
     }
 
-    /// Works out the offsets and Lamport times as `apply` has.
+    /// Computes the records' offsets and Lamport times in the same way as `apply`.
     fn add_originals(&mut self, placed: &EntryBatch, records: &[Undecoded], origin: LogId) -> io::Result<()> {
         let (state, note) = self.reader.note(origin.index, &mut self.tables)?;
         let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();

@@ -26,9 +26,10 @@ pub(super) const CHECKSUM: &str = "content-md5";
 /// A request may take this long, and a second more for each [`SLOWEST_BYTES_PER_S`] of its bodies.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_BYTES_PER_S: u64 = 256 << 10;
-/// No file of a backup is larger.
+/// The maximum size of a body. No file of a backup is larger.
 const MAX_BODY_BYTES: u64 = 64 << 20;
-/// A firewall may have dropped an older connection silently, which would cost a timeout.
+/// A connection that has been idle for longer is not reused. A firewall may have dropped it silently, which would cause a
+/// timeout.
 const MAX_IDLE: Duration = Duration::from_secs(15);
 
 type Connection = http1::SendRequest<Full<Bytes>>;
@@ -53,7 +54,7 @@ impl Http {
         })
     }
 
-    /// Returns who has written an answer. Without a tunnel, a proxy can answer in the server's place.
+    /// Describes the sender of an answer. Without a tunnel, the answer can come from the proxy instead of the server.
     pub(super) fn answerer(&self) -> String {
         match (&self.proxy, &self.tls) {
             (Some(proxy), None) => format!("the proxy {} or the server behind it", proxy.address()),

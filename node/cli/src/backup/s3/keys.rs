@@ -1,5 +1,5 @@
-//! The credentials for a bucket. A backup runs longer than temporary ones last, so those of a profile are read again: in the
-//! background before they expire, and at once when the server refuses them.
+//! The credentials for a bucket. Temporary credentials expire while a backup runs. So a profile's credentials are reloaded
+//! in the background before they expire, and at once when the server refuses them.
 
 use std::{
     process::Stdio,
@@ -17,13 +17,13 @@ use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 use super::profile::{Profile, variable};
 use crate::{backup::troubles::Troubles, runtime};
 
-/// A file is read again after this time, and so is a source that has failed.
+/// How often a credentials file is read again. Also the pause before a failed source of credentials is retried.
 const FILE_PERIOD: Duration = Duration::from_secs(10);
-/// A process runs again after half the life of its credentials, within these limits.
+/// A credential process is run again after half the lifetime of its credentials. That interval is clamped to these bounds.
 const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
 const LONGEST_PERIOD: Duration = Duration::from_hours(6);
 const PROCESS_TIMEOUT: Duration = Duration::from_mins(1);
-/// More output of a process is not read.
+/// Maximum number of bytes that are read from a credential process.
 const MAX_OUTPUT_BYTES: u64 = 64 << 10;
 
 pub(super) enum Keys {
@@ -32,7 +32,7 @@ pub(super) enum Keys {
 }
 
 pub(super) struct Renewed {
-    /// With the time at which to read them again.
+    /// `(credentials, time at which to reload them)`.
     current: Mutex<(Credentials, Instant)>,
     /// When the last renewal ended. Locked during a renewal.
     renewal: Mutex<(Option<Instant>, Troubles)>,
@@ -66,7 +66,7 @@ impl Keys {
         }
     }
 
-    /// Looks for other credentials than the `refused` ones, and returns whether there are any.
+    /// Looks for credentials that differ from `refused`, and returns whether it found any.
     pub(super) fn replace(&self, refused: &Credentials) -> bool {
         if let Self::Profile(renewed) = self
             && renewed.current.lock().0 == *refused
@@ -168,7 +168,8 @@ fn words(line: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(words)
 }
 
-/// Returns the credentials in a process's output, and after what time to run it again. No error quotes a secret.
+/// Parses the output of a credential process. Returns `(credentials, time until the process must run again)`. Error messages
+/// never quote a secret.
 fn parse(output: &[u8], now: DateTime<Utc>) -> anyhow::Result<(Credentials, Duration)> {
     let json: serde_json::Value = serde_json::from_slice(output).context("its output is not JSON")?;
     ensure!(json["Version"] == 1, "its output needs \"Version\": 1");

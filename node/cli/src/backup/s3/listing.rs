@@ -1,7 +1,8 @@
-//! Reads one page of a bucket's listing.
+//! Parses one page of a bucket's listing.
 //!
-//! Servers differ in their XML namespace, in their further elements, and in whether they know version 2 of the request. So only
-//! the local names of the needed elements count. An incomplete page is an error, because its files would count as lost.
+//! Servers differ in their XML namespace, in their extra elements, and in whether they support version 2 of the request. So
+//! the parser looks only at the local names of the elements that it needs. An incomplete page is an error, because the
+//! omitted files would count as lost.
 
 use std::mem::take;
 
@@ -14,7 +15,7 @@ use xmlparser::{ElementEnd, Token, Tokenizer};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::backup) struct FileMetadata {
     pub bytes: u64,
-    /// By the clock of the place, or 0 if it names no time.
+    /// When the file was written, by the store's clock. 0 if the store reports no time.
     pub written_us: i64,
 }
 
@@ -22,7 +23,7 @@ pub(in crate::backup) struct FileMetadata {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NextPage {
     Token(String),
-    /// Behind this key. A server that knows only version 1 sends no token.
+    /// The next page begins after this key. A server that supports only version 1 sends no token.
     After(String),
 }
 
@@ -106,7 +107,7 @@ impl Page {
     }
 }
 
-/// Replaces the references of XML 1.0, section 4.1.
+/// Decodes character and entity references (XML 1.0, section 4.1).
 fn unescaped(text: &str) -> Option<String> {
     let mut parts = text.split('&');
     let mut plain = parts.next()?.to_owned();

@@ -69,7 +69,8 @@ impl Profile {
     }
 }
 
-/// Reads the file that a variable names, or else one in the home folder. A missing file counts as empty.
+/// Reads the file whose path is in the environment variable `named_by`, or else the file `in_home` in the home folder. A
+/// missing file counts as empty.
 fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
     let named = variable(&[named_by]).map(PathBuf::from);
     let Some(path) = named.clone().or_else(|| Some(env::home_dir()?.join(in_home))) else {
@@ -77,7 +78,7 @@ fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
     };
     match fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        // A service may be kept out of all home folders.
+        // A system service may have no access to any home folder.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && named.is_none() && !path.exists() => {
             Ok(String::new())
         }

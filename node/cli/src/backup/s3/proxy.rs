@@ -35,7 +35,7 @@ pub(super) struct Proxy {
     pub login: Option<String>,
 }
 
-/// Returns the addition to an error of a direct request, if the environment has a proxy for other programs.
+/// Returns a hint to add to the error of a direct request, if the environment configures a proxy for other programs.
 pub(super) fn unused_hint() -> Option<String> {
     let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
     let name = names.find(|name| variable(&[name]).is_some())?;

@@ -33,7 +33,7 @@ pub(super) enum Cause {
     Passing,
     /// The credentials have expired or are unknown.
     Credentials,
-    /// The credentials lack a right. Some servers also say so of expired ones.
+    /// The credentials lack a permission. Some servers also return this error for expired credentials.
     Denied,
     /// The request is wrong, for example in its bucket or region.
     Lasting,

@@ -1,6 +1,7 @@
-//! How far an import has come in one topic. The key of the mark is the hash of the topic's first record in the input.
+//! A *mark* records the progress of an import in one topic. Its key is the hash of the topic's first record in the input.
 //!
-//! A later export of the same topic may begin with another record. For that case, the topic's newest mark has a second key.
+//! A later export of the same topic may begin with another record. For that case, the topic's newest mark is also stored
+//! under a second key.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ struct Mark {
     last: Line,
 }
 
-/// A record of the input. The offset and the time are those in its source.
+/// A record of the input, with the offset and the time that it had in the source topic.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Line {
     hash: String,
@@ -31,7 +32,7 @@ pub(super) struct Line {
 impl Line {
     pub(super) fn of(fields: &Map<String, Value>) -> serde_json::Result<Self> {
         Ok(Self {
-            // Written anew, the line is the same however a tool has formatted it.
+            // Serialise the fields again, so that the hash does not depend on how a tool has formatted the line.
             hash: blake3::hash(&serde_json::to_vec(fields)?).to_string(),
             offset: fields.get("offset").and_then(Value::as_u64),
             ts: fields.get("ts").and_then(Value::as_f64),
@@ -45,7 +46,7 @@ pub(super) struct Part {
     keys: [String; 2],
     first: Line,
     last: Line,
-    /// The last record of an import from an older export, until the input has reached it.
+    /// The last record that was imported from an older export. Cleared once the input reaches that record.
     awaited: Option<Line>,
     /// The offset of the stored mark, or 0.
     pub(super) mark_offset: u64,
@@ -113,7 +114,8 @@ impl Part {
         };
 
         let is_purged = match oldest {
-            // Newer values of the imported keys leave a gap before the oldest record. A purge moves the topic's start.
+            // Tell a purge from replaced keys. A purge moves the topic's start up to the oldest record, while newer values
+            // of the imported keys leave a gap before that record.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client
@@ -163,7 +165,8 @@ impl Part {
         Ok(())
     }
 
-    /// Returns the mark for the records so far. It is refused if another import has set one meanwhile.
+    /// Returns the messages that store the mark for the records so far. The cluster refuses them if another import has set a
+    /// mark meanwhile.
     pub(super) fn marks(&self) -> [Publish; 2] {
         let mark = serde_json::json!({
             "topic": self.topic, "records": self.records, "hash": self.hash.to_string(), "first": self.first, "last": self.last,

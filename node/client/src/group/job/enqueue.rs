@@ -5,7 +5,8 @@ use wiber_protocol::line::{MAX_BATCH_BYTES, MAX_BATCH_RECORDS};
 use super::JobHandle;
 use crate::{BatchError, Client, NewJob, Publish, PublishError, QueueHandle};
 
-/// The data, keys and headers of a batch have at most this size. The other half is for ids and the headers that the node adds.
+/// Maximum total size of the data, keys and headers in a batch. This is half of the batch limit, to leave room for ids and
+/// for the headers that the node adds.
 const BATCH_BYTES: usize = MAX_BATCH_BYTES / 2;
 
 /// Why [`Client::enqueue_many`] has stopped.
@@ -22,7 +23,8 @@ pub struct EnqueueError {
 }
 
 impl Client {
-    /// Returns a clone whose enqueues create a missing queue, which is the default, or else fail with [`crate::Refusal::NoQueue`].
+    /// Returns a clone of this client that does or does not create missing queues. By default, an enqueue creates a missing
+    /// queue. If `creates_queues` is false, the enqueue fails with [`crate::Refusal::NoQueue`] instead.
     #[must_use]
     pub fn creating_queues(&self, creates_queues: bool) -> Self {
         Self {
@@ -37,8 +39,8 @@ impl Client {
         Ok(self.job_of(queue, &self.send(&job.to(queue)).await?))
     }
 
-    /// Like [`Self::enqueue`], for any number of jobs. They are stored in their order, in batches of up to 1,000 jobs or 1 MiB.
-    /// A duplicate does not refuse the others.
+    /// Like [`Self::enqueue`], for any number of jobs. They are stored in their order, in batches of up to 1,000 jobs or 1
+    /// MiB. If a job is a duplicate, the other jobs are still stored.
     pub async fn enqueue_many(
         &self,
         queue: &str,

@@ -1,4 +1,5 @@
-//! Lists the workers of the queues, and the figures for each name of job. A node answers both without a majority, too.
+//! Lists the workers of the queues, and the figures (counts and durations) for each job name. A node answers both requests
+//! even without a majority.
 
 use wiber_protocol::{
     job::{Figures, WorkerList},

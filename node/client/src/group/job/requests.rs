@@ -115,7 +115,8 @@ impl Client {
         }
     }
 
-    /// Only the cancellation of one job is repeated after a lost attempt, because its answer shows what that attempt has done.
+    /// Sends a request that changes jobs. If the answer is lost, only the cancellation of a single job is resent, because
+    /// its second answer shows what the first attempt has done.
     pub(super) async fn change_jobs(
         &self,
         queue: &str,
@@ -149,7 +150,7 @@ impl Client {
     }
 }
 
-/// Advises the switch to log format 5, unless the request needs more than that.
+/// Adds the advice to switch to log format 5 to `error`, unless that switch would not be enough for the request.
 fn explained(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,

@@ -1,7 +1,7 @@
-//! The connection on which a node pushes the ends of jobs. All waits of a client share it.
+//! The connection on which a node notifies the client when jobs end. All waits of a client share this connection.
 //!
-//! A wait ends with its connection, so a task sends the open ones again to the next node. It also leaves a node that is silent or
-//! does not receive the newest entries.
+//! A node forgets the waits when their connection closes, so a task resends the open waits to the next node. The task also
+//! switches nodes if its node is silent or does not receive the newest entries.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -29,7 +29,8 @@ use crate::{
     link::ENDED, reasons::Reasons, wire::Wire,
 };
 
-/// Further waits are sent when the node has answered some of this many commands.
+/// Maximum number of unanswered commands. At this limit, further waits are sent only after the node has answered some
+/// commands.
 const MAX_UNANSWERED: usize = 1024;
 /// The connection is closed after this time without a wait.
 const IDLE_TIME: Duration = Duration::from_secs(30);
@@ -44,7 +45,7 @@ pub(super) enum WantedDetails {
     State,
 }
 
-/// The waits of a client. It must not be a field of [`Inner`], which its task keeps alive.
+/// The waits of a client. This must not be a field of [`Inner`], because the waits' task keeps `Inner` alive.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     shared: Arc<Shared>,
@@ -59,12 +60,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The waits by their tags. Each has a caller, and the node refuses those beyond its limit.
+    /// The open waits, by tag. Each wait belongs to a caller, and the node refuses waits beyond its limit.
     open: BTreeMap<u64, Wait>,
     last_tag: u64,
-    /// The connection has got the open waits up to this tag.
+    /// The open waits up to this tag have been sent on the current connection.
     sent_tag: u64,
-    /// The waits that the connection has got, and whose callers have left.
+    /// The waits that were sent on the current connection, but whose callers have stopped waiting.
     abandoned: BTreeSet<u64>,
 }
 
@@ -147,7 +148,8 @@ impl Shared {
         let _ = wait.caller.send(ended);
     }
 
-    /// Queues the commands that the connection lacks, and notes their tags. Returns whether any wait is open.
+    /// Queues the commands that were not sent on this connection yet, and adds their tags to `unanswered`. Returns whether
+    /// any wait is open.
     fn send(&self, wire: &mut Wire, unanswered: &mut VecDeque<u64>) -> Result<bool, ConnectionError> {
         let table = &mut *self.table();
         while unanswered.len() < MAX_UNANSWERED {
@@ -170,7 +172,7 @@ struct Task {
     client: Arc<Inner>,
     shared: Arc<Shared>,
     backoff: Backoff,
-    /// Why the connections since the last accepted wait have ended.
+    /// The reasons for all connection failures since a node last accepted a wait.
     reasons: Reasons,
 }
 

@@ -1,5 +1,5 @@
-//! Waits for the result of a job: reads what is stored under its id, and then waits for the job's end. Where no node pushes
-//! that end, it subscribes to the result's key.
+//! Waits for the result of a job: reads any result that is already stored under the job's id, and then waits for the job to
+//! end. If no node can push a notification of the end, the wait subscribes to the result's key instead.
 
 mod forecast;
 mod pushed;
@@ -22,7 +22,7 @@ use crate::{
     Client, Detailed, Read, ReadError, ReadFrom, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent,
 };
 
-/// So many of the newest results under an id are searched. There is one for each group that has done the job.
+/// How many of the newest results with the job's id are searched. Each group that has done the job stores one result.
 const NEWEST_RESULTS: u64 = 64;
 
 /// The result of one job; made by [`Client::result_of`].
@@ -37,7 +37,7 @@ pub struct AwaitedResult {
     group: OnceLock<String>,
     /// What the error of a timeout says.
     known: Mutex<String>,
-    /// Whether a node is to push the job's end. Such a wait learns nothing of the job meanwhile.
+    /// Whether the wait relies on a node to push the job's end. Until then, such a wait gets no information about the job.
     is_pushed: AtomicBool,
 }
 
@@ -68,14 +68,17 @@ impl Client {
 }
 
 impl AwaitedResult {
-    /// Sets the job's [offset](crate::Published::offset). Only then does the wait ignore the result of an earlier job with the same id.
-    /// It ends early for a dead, cancelled or lost job if it has the offset, or if the job is still delayed when it begins.
+    /// Sets the job's [offset](crate::Published::offset). Without the offset, the wait may return the result of an earlier
+    /// job with the same id.
+    ///
+    /// The wait ends early if the job is dead, cancelled or lost. This works only if the offset is set, or if the job is
+    /// still delayed when the wait begins.
     pub fn offset(self, offset: Option<u64>) -> Self {
         Self { offset, ..self }
     }
 
-    /// Sets the group that does the job. The default is the queue's group `workers`, or else the topic's only group. Among
-    /// several others, the result of any counts.
+    /// Sets the group that does the job. The default is the queue's group `workers`, or else the topic's only group. If the
+    /// topic has several groups but not `workers`, the result of any group is accepted.
     pub fn group(self, group: impl Into<String>) -> Self {
         Self {
             group: OnceLock::from(group.into()),
@@ -174,7 +177,8 @@ impl AwaitedResult {
         Ok((None, next_offset))
     }
 
-    /// Returns whether a record under the job's id is its result, or says why there is none. A worker need not set the headers.
+    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record may hold the result
+    /// or the reason why there is none. A worker need not set the headers.
     async fn is_own(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
         let is_deletion = result.ends_key && !result.headers.contains_key(HEADER_RESULT_ERROR);

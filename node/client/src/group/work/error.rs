@@ -4,14 +4,16 @@ use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
 use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
 
-/// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] and [`WorkRefusal::OtherChildren`] can it have had an effect.
+/// Why a call of a [`crate::Group`] failed. The call had no effect, except possibly after [`Self::Unknown`] and
+/// [`WorkRefusal::OtherChildren`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
     /// The receipt is not current. The text says why.
     #[error("the receipt has expired: {0}")]
     ReceiptExpired(String),
-    /// The job was cancelled, so the answer has no effect on it. Any answer but an extension has freed its key.
+    /// The job was cancelled, so the answer does not change its outcome. The answer has still freed the job's key, unless it
+    /// was an extension.
     #[error("the job was cancelled")]
     Cancelled,
     /// The group does not exist, or was deleted.
@@ -45,15 +47,16 @@ impl WorkError {
         matches!(self, Self::Refused(WorkRefusal::NeedsUpgrade, _))
     }
 
-    /// Adds the way out to the refusal of a request that needs log format 5. An older node does not know it.
+    /// If the request was refused because it needs log format 5, returns an error that says how to switch the format. An
+    /// older node's refusal lacks that advice.
     pub(crate) fn naming_the_switch(self) -> Self {
         Self::of(OLDER_FORMAT)
             .filter(|_| self.needs_upgrade())
             .unwrap_or(self)
     }
 
-    /// Returns the error of a finish that could not be made ready to be sent again. An outage is not the fault of its
-    /// messages, and must not cost the job an attempt.
+    /// Returns the error for a refused finish if the cause of the refusal could not be removed. An outage is not blamed on
+    /// the finish's messages, because it must not cost the job an attempt.
     pub(super) fn of_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),

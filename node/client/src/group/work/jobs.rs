@@ -1,4 +1,5 @@
-//! What people do with the jobs of a group: list, pause, run and cancel them, and steer their lanes. All but the list need log format 4.
+//! An operator's requests for the jobs of a group: list, pause, run and cancel them, and configure their lanes. All requests
+//! except listing need log format 4.
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
@@ -23,8 +24,8 @@ use crate::{
 impl Group {
     /// Counts the jobs by state, and lists one page of them, with a strong read.
     ///
-    /// Here and for [`Self::run`] and [`Self::cancel`], the name means the NATS consumer if no group has it; so does the name
-    /// `<consumer> (NATS)`.
+    /// If no group has this handle's name, the NATS consumer of that name is used. The name `<consumer> (NATS)` also selects
+    /// a NATS consumer. The same applies to [`Self::run`] and [`Self::cancel`].
     pub async fn jobs(&self, query: JobQuery) -> Result<JobList, WorkError> {
         let result = |reply| match reply {
             WorkReply::Jobs(list) => Some(list),
@@ -54,7 +55,8 @@ impl Group {
 
     /// Makes retrying jobs due now, and returns their number.
     ///
-    /// It is not repeated if a node may already have done it, because a job that has failed again would lose another attempt.
+    /// The client does not resend the request if a node may already have executed it, because a job that has failed again
+    /// would lose another attempt.
     pub async fn run(&self, jobs: JobsToRun) -> Result<u64, WorkError> {
         let is_all = jobs == JobsToRun::All;
         let command = &line_of(&JobsCommand::Run(self.full_name(), jobs))?;
@@ -65,7 +67,8 @@ impl Group {
         if !is_all {
             return self.ask_line(command, Repeat::NotIdempotent, result).await;
         }
-        // Many jobs take many commits. On a connection of their own, they do not delay the client's publishes and answers.
+        // Use a separate connection. A request for many jobs takes many commits, and would delay the client's publishes and
+        // answers.
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let attempt = |at, _| async move {
             let link = Link::open_patient(
@@ -88,11 +91,12 @@ impl Group {
         inner.retry_with(Repeat::NotIdempotent, until, attempt).await?
     }
 
-    /// Ends jobs for this group, and returns their number. A dead job is dropped, by key only if it parks that key. The worker of a running
-    /// job gets [`WorkError::Cancelled`] for its next answer or extension.
+    /// Cancels jobs for this group, and returns their number. A dead job is dropped. If jobs are selected by key, a dead job
+    /// is dropped only if it parks that key. The worker of a running job gets [`WorkError::Cancelled`] for its next answer
+    /// or extension.
     ///
-    /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is
-    /// [`WorkError::Unknown`], and its text says that the request is complete.
+    /// If an attempt gets no reply, the client repeats it. The number of jobs that the first attempt cancelled is then
+    /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
     pub async fn cancel(&self, jobs: JobsToCancel) -> Result<u64, WorkError> {
         let named = match &jobs {
             JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),
@@ -114,8 +118,9 @@ impl Group {
             .await?
     }
 
-    /// Takes these harms off the list of what needs a person, and puts all others back. Lost and dead jobs stay off it until
-    /// there are new ones, and the rest for 24 hours.
+    /// Dismisses the warnings in `harms` from the list of problems that need attention, and restores all other warnings.
+    /// Warnings about lost and dead jobs stay dismissed until there are new such jobs. Other warnings stay dismissed for 24
+    /// hours.
     pub async fn dismiss(&self, harms: &[Harm]) -> Result<(), WorkError> {
         let harms = Harm::ALL
             .into_iter()

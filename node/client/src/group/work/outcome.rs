@@ -81,7 +81,8 @@ impl JobFailure {
         }
     }
 
-    /// Names the kind of the error, such as its type. It is cut to 256 bytes, so that a bad kind cannot lose the answer.
+    /// Sets the kind of the error, such as its type. The kind is truncated to 256 bytes, so that an overlong kind cannot
+    /// make the answer fail.
     pub fn kind(mut self, kind: Option<&str>) -> Self {
         let cut =
             |kind: &str| kind[..kind.floor_char_boundary(MAX_NAME_BYTES)].replace(char::is_control, " ");
@@ -112,8 +113,9 @@ impl JobFailure {
 impl Group {
     /// Like [`Self::finish`], and stores the job's result.
     ///
-    /// Pass [`Publish::result_of`] as `older`. Below log format 5, and in a group that is no queue, the value is stored as that
-    /// message. Without it, the call is refused there, and the receipt stays current.
+    /// Pass the message from [`Publish::result_of`] as `older`. It is the fallback for log formats below 5 and for groups
+    /// that are not queues: the value is then stored as that message. If the fallback is needed and `older` is missing, the
+    /// call is refused, and the receipt stays current.
     pub async fn done(
         &self,
         receipt: &str,

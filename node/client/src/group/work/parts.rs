@@ -57,7 +57,8 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// A plain message would create a topic that is no queue, so the queue is looked up before each of them.
+    /// Turns the jobs into plain messages. Looks up the queue each time, because a plain message to a missing queue would
+    /// create an ordinary topic.
     pub(super) async fn make_plain(&mut self) -> Result<(), PublishError> {
         let jobs = self.messages.iter().filter(|part| part.job.is_some());
         let names: BTreeSet<_> = jobs.map(|job| &job.topic).collect();
@@ -67,7 +68,8 @@ impl<'a> Parts<'a> {
                 Err(error) if !self.client.creates_queues => {
                     return Err(PublishError::Unavailable(error.to_string()));
                 }
-                // A declaration outlasts a failover, and reports a cause that stays.
+                // Declare the queue even if the lookup failed. A declaration is retried through a failover, and reports any
+                // permanent error.
                 Ok(None) | Err(_) => self.missing(name)?.declare_again(self.until).await?,
             }
         }
@@ -166,7 +168,7 @@ impl Client {
             }
         };
         for ((published, part), id) in stored.iter_mut().zip(messages).zip(&ids) {
-            // Only an earlier attempt of this call can have used an id that the call has made.
+            // If this call has generated the id, a duplicate can only come from an earlier attempt of the same call.
             if part.job.is_some() && part.id.is_none() && published.id == *id {
                 published.duplicate = false;
             }

@@ -1,4 +1,5 @@
-//! Queues: a topic whose done jobs leave, and its group `workers` with safe defaults. They need log format 4.
+//! A queue is a topic whose jobs are removed when they are done, plus its group `workers` with safe defaults. Queues need
+//! log format 4.
 
 use std::{
     sync::{
@@ -79,7 +80,7 @@ impl Client {
         self.list_queues(&JobsCommand::Queues { after, limit }).await
     }
 
-    /// Returns one queue with its counts. It creates none.
+    /// Returns one queue with its counts. Does not create a missing queue.
     pub async fn find_queue(&self, name: &str) -> Result<Option<Queue>, WorkError> {
         Ok(self
             .list_queues(&JobsCommand::FindQueue(name.to_owned()))
@@ -146,8 +147,9 @@ impl QueueHandle {
         Ok(queue)
     }
 
-    /// Makes this handle and its workers declare their settings as those of the code. With [`Declarer::Use`], a start of the
-    /// program then keeps an operator's changes, from log format 5 on. Nodes before version 0.3.0 refuse such a declaration.
+    /// Marks the settings that this handle and its workers declare as coming from application code. With [`Declarer::Use`]
+    /// and log format 5 or later, restarting the program then does not overwrite an operator's changes. Nodes before version
+    /// 0.3.0 refuse such a declaration.
     #[must_use]
     pub fn declared_by(self, by: Declarer) -> Self {
         Self {
@@ -196,7 +198,8 @@ impl QueueHandle {
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
         let id = job.id_or_new(client);
-        // Programs expect such a job's result in `results.<queue>`, where only a plain message gets it.
+        // Programs expect this job's result in `results.<queue>`. The result is stored there only if the job is sent as a
+        // plain message.
         if keep_result_ms(&job.headers).is_some() {
             // If the queue cannot be looked up, the publish retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
@@ -236,7 +239,8 @@ impl QueueHandle {
         Ok(())
     }
 
-    /// Declares a queue that was not listed. A user who may only publish sees none, and an operator may have changed the settings.
+    /// Declares a queue that a lookup did not find. Ignores a rejection if this handle has declared the queue before: a user
+    /// who may only publish cannot list queues, and an operator may have changed the settings.
     pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
         match self.declare_for_jobs(until).await {
             Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {

@@ -22,7 +22,7 @@ impl From<GroupChanges> for GroupSetup {
 }
 
 impl GroupSetup {
-    /// Names no setting.
+    /// Creates an empty setup, which changes no setting.
     pub fn new() -> Self {
         Self::default()
     }

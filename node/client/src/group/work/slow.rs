@@ -1,5 +1,6 @@
-//! The requests that may take long: pulls, redrives and drops. Each has a connection of its own, and is cut into requests
-//! of about a second, so that a silent node is noticed. A shared connection notices that by itself, so its pulls wait longer.
+//! The requests that may take long: pulls, redrives and drops. Each uses its own connection, and is split into requests of
+//! about a second, so that the client notices a silent node. A shared connection detects a silent node by itself, so pulls
+//! on a shared connection can wait longer.
 
 use std::{pin::pin, sync::Mutex, time::Duration};
 
@@ -51,7 +52,8 @@ impl Group {
                 None
             });
             let wait = left();
-            // On a shared connection, a first request without a wait ends the turn. An own connection needs no turn.
+            // On a shared connection, the first request does not wait for jobs, so that `turn` is released quickly. A pull
+            // with its own connection releases `turn` at once.
             let asked = |is_shared| {
                 if is_shared {
                     Duration::ZERO
@@ -65,13 +67,13 @@ impl Group {
                 }
                 request(asked(is_shared))
             };
-            // The box keeps the retries out of the memory of a pull that waits on a shared connection.
+            // Box this future, so that the retry state does not enlarge every pull that waits on a shared connection.
             let (mut records, _, mut used) = Box::pin(self.ask_alone(&self.name, first)).await?;
             drop(turn);
             takes_turn = used.wire.is_shared;
             let is_done = !records.is_empty() || asked(used.wire.is_shared) == wait;
             if !is_done && used.wire.is_shared {
-                // The answer comes before the connection's own `PING` is due.
+                // Limit the wait, so that the answer arrives before the connection's own `PING` is due.
                 let request = request(left().min(slice * (2 * SHARED_KEEPALIVES - 5)));
                 // The next round deals with a failure.
                 let Some(waited) = self.wait_long(&mut used, request).await else {
@@ -110,11 +112,12 @@ impl Group {
         })
     }
 
-    /// Delivers dead letters to this group again, from attempt 1. They stay in their topic, and are marked so that a repeat
-    /// leaves them out. If no group has this name, it means the NATS consumer; so does the name `<consumer> (NATS)`.
+    /// Delivers dead letters to this group again, from attempt 1. The letters stay in their topic, and are marked so that a
+    /// repeated redrive skips them. If no group has this handle's name, the NATS consumer of that name is used. The name
+    /// `<consumer> (NATS)` also selects a NATS consumer.
     ///
-    /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is
-    /// [`WorkError::Unknown`], and its text says that the request is complete.
+    /// If an attempt gets no reply, the client repeats it. The number of letters that the first attempt handled is then
+    /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
     pub async fn redrive(&self, letters: Letters) -> Result<Settled, WorkError> {
         self.settle(true, letters, 0..u64::MAX).await
     }
@@ -182,13 +185,14 @@ impl Group {
         Ok(total)
     }
 
-    /// `request` learns whether its connection is shared. Also returns the connection, which the caller may keep.
+    /// Sends the request that `request` builds. The argument of `request` says whether the connection is shared. Returns the
+    /// answer and the connection, which the caller may keep.
     async fn ask_alone(
         &self,
         group: &str,
         request: impl Fn(bool) -> WorkRequest,
     ) -> Result<(Vec<RecordDetails>, WorkReply, UsedConnection), WorkError> {
-        // The records of a lost pull come again, so that attempt does not matter.
+        // A pull whose answer was lost can be ignored, because its records are redelivered.
         let is_pull = matches!(request(true), WorkRequest::Pull { .. });
         let (inner, command) = (&self.client.inner, &|is_shared| {
             self.command(group, request(is_shared))
@@ -199,7 +203,7 @@ impl Group {
             let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(at);
             let fits = |wire: &Wire| wire.puller.is_none() || self.client.worker.is_some();
-            // A connection that has ended while it was idle looks like a lost attempt.
+            // Only pulls reuse spare connections, because a connection that was closed while idle looks like a lost attempt.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node, ConnectionPurpose::Changes).await {
@@ -239,8 +243,9 @@ impl Group {
         inner.retry_with(Repeat::Idempotent, until, attempt).await?
     }
 
-    /// Sends a command. Returns the records of the answer, and its last line. Fails when `give_up` completes, unless the
-    /// answer has begun and may be waiting for the meter: its records would lose an attempt.
+    /// Sends a command. Returns the records of the answer, and its last line. Fails when `give_up` completes, except if the
+    /// answer has begun to arrive and may be waiting for the memory meter. Giving up then would cost its records a delivery
+    /// attempt.
     async fn exchange(
         &self,
         wire: &mut Wire,
@@ -266,7 +271,8 @@ impl Group {
             (self.client.inner.dialer.lost).note_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
-            // An older node refuses the name. Any other cause of a refusal also fails the command behind it.
+            // An older node refuses the name, which is harmless. Any other cause of a refusal also fails the following
+            // command.
             if std::mem::take(&mut introduces) {
                 wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;

@@ -95,7 +95,8 @@ impl Step {
         Self::new(name, StepAction::Join(piece)).messages(children)
     }
 
-    /// Only reports progress. Within a second of the previous report, it is stored only if it `is_last` in its run.
+    /// Creates a step that only reports progress. A report within a second of the previous one is dropped, unless `is_last`
+    /// marks it as the last report of this run.
     pub fn progress(progress: JobProgress, is_last: bool) -> Self {
         Self::new("", StepAction::Progress { is_last }).with_progress(progress)
     }
@@ -126,8 +127,9 @@ impl Step {
         self
     }
 
-    /// Makes a wait or a join answer [`Stepped::Leaving`] instead of going to sleep, if the job holds a unique name or a key. Clean
-    /// up then, and send the request again without this option. Use it only in log format 6, because older nodes refuse it.
+    /// If the job holds a unique name or a key, makes a wait or a join return [`Stepped::Leaving`] instead of putting the
+    /// job to sleep. The handler should then clean up, and send the request again without this option. Use the option only
+    /// in log format 6, because older nodes refuse it.
     pub fn stay(mut self) -> Self {
         self.stays = true;
         self

@@ -22,11 +22,11 @@ use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, g
 
 /// The pause before an answer that was not stored is sent again.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);
-/// When a job runs again whose messages have waited for room in vain.
+/// The delay before a job runs again, if the cluster still had no room for the job's messages after waiting.
 const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
-/// The same for a message that is larger than the cluster's limit, which only a person can raise.
+/// Like `NO_ROOM_DELAY`, for a message that exceeds the cluster's size limit. Only an operator can raise that limit.
 const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
-/// The loop waits this long for a handler that it has stopped. Only one that blocks its thread takes longer.
+/// How long the loop waits for an aborted handler to end. Only a handler that blocks its thread takes longer.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// How the work on a job has ended.
@@ -38,7 +38,7 @@ enum AttemptEnd {
 }
 
 impl Worker {
-    /// The job may have waited for `pause` before it `arrived`.
+    /// Runs one job. `arrived` is when the job was received, and `pause` is how long it may have waited before that.
     pub(super) async fn run_job<R, F>(
         &self,
         handler: &impl Fn(RecordDetails) -> F,
@@ -126,8 +126,8 @@ impl Worker {
         }
     }
 
-    /// Drops a handler. If it blocks its thread, waits for its end where the answer would let a job start that must not
-    /// run beside it.
+    /// Aborts a handler. A handler that blocks its thread cannot be aborted. If its job holds a key or a unique name, waits
+    /// for that handler to end, because answering earlier would let a conflicting job start.
     async fn stop_handler<T>(&self, mut task: AbortOnDropHandle<T>, offset: u64, id: &str, has_key: bool) {
         task.abort();
         if timeout(STOP_TIME, &mut task).await.is_ok() {
@@ -173,7 +173,8 @@ impl Worker {
         }
     }
 
-    /// Repeats an answer through an outage, if the node would otherwise hold the job for `max_run`.
+    /// Sends an answer. If the node extends this worker's jobs, retries throughout an outage, because the node would
+    /// otherwise hold the job for `max_run`.
     async fn until_answered<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
     where
         F: Future<Output = Result<(), WorkError>>,
@@ -195,7 +196,7 @@ impl Worker {
         !self.drain.is_cancelled() && since.elapsed() < self.max_run
     }
 
-    /// Answers for a job that its handler has not done.
+    /// Sends the answer for a job whose handler did not succeed.
     async fn give_back(
         &self,
         receipt: &str,
@@ -220,7 +221,8 @@ impl Worker {
         self.group.fail(receipt, &failure).await
     }
 
-    /// Finishes a job. While the cluster has no room for its messages, they wait, so that the job need not run again.
+    /// Finishes a job. If the cluster has no room for the job's messages, waits and retries, so that the job need not run
+    /// again.
     async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> AttemptEnd {
         let mut waits_since = None;
         loop {
@@ -240,7 +242,7 @@ impl Worker {
                 Some(FinishFailure::Hopeless) => {
                     return AttemptEnd::Failed(JobError::reject(refused).kind("OutputRefused"));
                 }
-                // Waiting would keep the other jobs from this worker.
+                // Do not wait for the limit to be raised, because this worker could not run other jobs meanwhile.
                 Some(FinishFailure::AboveLimit) => ABOVE_LIMIT_DELAY,
                 Some(FinishFailure::NoRoom | FinishFailure::Outage)
                     if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>

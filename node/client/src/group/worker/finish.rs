@@ -7,7 +7,7 @@ use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError};
 
 pub(super) struct Finish {
     messages: Vec<Publish>,
-    /// `None` if the job asks for no result, or if not even the cause of its absence can be stored.
+    /// `None` if the job asks for no result, or if neither the result nor the reason for its absence can be stored.
     result: Option<AskedResult>,
 }
 

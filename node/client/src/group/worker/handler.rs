@@ -16,7 +16,7 @@ pub struct JobError {
     pub(super) then: Then,
 }
 
-/// The kind does not count, so a converted error equals the retry with its text.
+/// Equality ignores the kind. So a converted error equals a `JobError::retry` with the same text.
 impl PartialEq for JobError {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text && self.then == other.then

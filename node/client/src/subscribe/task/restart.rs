@@ -10,7 +10,7 @@ use crate::{
     wire::Wire,
 };
 
-/// A restart that is told as soon as a node has named the new position.
+/// A restart that is reported to the program as soon as a node has sent the new position.
 pub(crate) struct PendingRestart {
     restart: Restart,
     /// The position in the earlier cluster. A restored cluster may have the records from there on, too.
@@ -48,7 +48,7 @@ impl SubscriptionTask {
         self.pending_restart = Some(PendingRestart { restart, earlier });
     }
 
-    /// Accepts the position at which a node begins to deliver. Tells a restart first.
+    /// Accepts the position at which a node begins to deliver. If a restart is pending, reports it first.
     pub(super) async fn begin(&mut self, node: Position) -> Result<(), Disconnect> {
         self.position.begin(node)?;
         let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {

@@ -79,7 +79,7 @@ pub(crate) struct Program {
     clients: Clients,
     name: String,
     dice: Dice,
-    /// The only node that the program uses. Without one, it moves from node to node.
+    /// The only node that the program uses. With `None`, the program moves from node to node.
     pub home: Option<usize>,
     conn: Option<Conn>,
     /// The number of connections and messages so far, which makes their names unique.
@@ -87,7 +87,7 @@ pub(crate) struct Program {
 }
 
 impl Clients {
-    /// Returns the shared state of clients, of which `busy` will publish, without starting any.
+    /// Returns the clients' shared state without starting any client. `busy` is the number of clients that will publish.
     pub(crate) fn idle(cluster: &Cluster, busy: u64) -> Self {
         Self {
             cluster: cluster.clone(),

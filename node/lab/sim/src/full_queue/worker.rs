@@ -20,7 +20,8 @@ const NEVER: Duration = Duration::from_hours(24);
 /// The handler of a slow job needs longer than the queue's deadline.
 const SLOW: Duration = Duration::from_millis(2_500);
 
-/// Even a full disk keeps an ended job for ten seconds. The rest allows for the steps of the replicated clock.
+/// Even a full disk keeps an ended job for ten seconds. One second is subtracted, because the replicated clock advances in
+/// steps.
 const FRESH: Duration = Duration::from_secs(9);
 
 /// The size of the jobs' results.
@@ -61,9 +62,9 @@ pub(super) struct WorkerRun {
     results: Results,
     /// The offsets of the jobs that have had an attempt.
     seen: Mutex<BTreeSet<u64>>,
-    /// Those of them that wait for the operator.
+    /// The offsets of the deferred jobs, which wait for the operator.
     deferred: Mutex<BTreeSet<u64>>,
-    /// When the last attempt of each job began, by its id, if that was meant to succeed.
+    /// By job id, when the job's last attempt began. Has only attempts that were meant to succeed.
     succeeded: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -83,7 +84,7 @@ impl WorkerRun {
         self.deferred.lock().clone()
     }
 
-    /// Returns the ids of the jobs that were done so lately that they must not have gone early.
+    /// Returns the ids of the jobs that were done so recently that even a full disk must still keep them.
     pub(super) fn fresh(&self) -> Vec<String> {
         let all = self.succeeded.lock();
         all.iter()
@@ -115,7 +116,7 @@ impl WorkerRun {
         "r".repeat(self.results.bytes(job.text.len()))
     }
 
-    /// Works on the queue. Returns only to say why it cannot.
+    /// Works on the queue. Returns only on failure, with the reason.
     pub(super) async fn work(self: Arc<Self>) -> String {
         if self.dice.permille(400) {
             loop {

@@ -132,7 +132,8 @@ impl Host {
         self.orders.lock().is_none() && !self.is_damaged() && self.unrepaired_file().is_none()
     }
 
-    /// Returns whether an error of the node is about the flipped bit. A truncation that meets it ends the node.
+    /// Returns whether an error of the node is about the flipped bit. The node exits if it finds the damage during a
+    /// truncation.
     pub(super) fn has_met_damage(&self, text: &str) -> bool {
         let damaged = self.damaged.lock();
         let is_named =

@@ -14,7 +14,7 @@ use crate::{count::Count, say};
 const CONTEXT_BYTES: usize = 8;
 /// A node needs `--rebuild` if it stops between the loss of one of these files and the next pass of its scrubber.
 const VITAL: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
-/// A start takes these files as they are, or goes on without them.
+/// A starting node accepts these files as they are, or goes on without them.
 const HINTS: [&str; 2] = ["peers.json", "deleted"];
 
 enum Harm {
@@ -37,7 +37,7 @@ fn is_among(path: &Path, names: &[&str]) -> bool {
     names.iter().any(|name| path.ends_with(name))
 }
 
-/// Returns the extension of a file with a number as its name, and otherwise the name.
+/// Returns the file's extension if its name is a number, and otherwise its name.
 fn kind_of(path: &Path) -> &str {
     let name = path
         .file_name()
@@ -57,7 +57,8 @@ impl Host {
         if files.is_empty() || self.replica().is_none() {
             return;
         }
-        // Every kind of file is as likely, however many it has. The snapshot has the most ways of repair.
+        // Pick the kind first, so that kinds with many files are not favoured. The snapshot gets extra weight, because it
+        // can be repaired in the most ways.
         let mut kinds: Vec<&str> = files.keys().map(|path| kind_of(path)).collect();
         kinds.dedup();
         if kinds.contains(&"cut") {

@@ -27,7 +27,7 @@ enum PlannedState {
     Dead,
     Retrying,
     Running,
-    /// It sleeps until its children have ended.
+    /// The job sleeps until its children have ended.
     Parent,
     Waiting,
     Cancelled,
@@ -98,7 +98,7 @@ impl Jobs {
                 jobs.children.entry(parent.clone()).or_default().push(child);
             }
         }
-        // These have the same keys, so some wait for locks.
+        // These jobs reuse the keys of the earlier jobs, so some of them wait for a locked key.
         let undelivered = [
             PlannedState::Waiting,
             PlannedState::Cancelled,
@@ -121,7 +121,7 @@ impl Jobs {
         Ok(jobs)
     }
 
-    /// Pulls a job, gives it its fate, and returns its id.
+    /// Pulls a job, brings it into its planned state, and returns its id.
     async fn answer_next(
         &mut self,
         client: &Client,

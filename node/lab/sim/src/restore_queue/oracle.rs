@@ -26,7 +26,7 @@ pub(super) struct Oracle<'a> {
     without_restore: RestoreLeftovers,
 }
 
-/// All that a restore can leave on a node. The last three count the whole cluster.
+/// Everything that a restore can leave behind on a node. The last three fields count across the whole cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RestoreLeftovers {
     restores: usize,
@@ -200,7 +200,7 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| RestoreLeftovers::of(host, self.name))
         };
-        // A full disk makes the ended jobs of other queues go early, with their results. So these may have become fewer.
+        // A full disk deletes the ended jobs of other queues early, with their results. So their counts may have dropped.
         let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)

@@ -44,7 +44,7 @@ pub(super) struct Measured {
 
 struct Round<'a> {
     processor_time: &'a dyn Fn() -> Duration,
-    /// The number of messages in a job with one in flight, and in one with many.
+    /// The number of messages for a job with one message in flight. The next field is for a job with many in flight.
     few: u64,
     many: u64,
     measured: Vec<Measured>,
@@ -127,7 +127,7 @@ impl Round<'_> {
         }))
     }
 
-    /// `step` returns when the measured part of it has ended.
+    /// Measures the median latency of `step`, which returns the time at which its measured part ended.
     async fn latency(
         &mut self,
         count: u64,
@@ -191,7 +191,8 @@ impl Round<'_> {
             ..Default::default()
         };
         patiently(async || producer.create_stream(&config).await).await?;
-        // The producer's server may not know the stream's subjects yet. A refused message shows that it does, and stores nothing.
+        // The producer's server may not know the stream's subjects yet. Test this with a message that the stream refuses, so
+        // that nothing is stored.
         let mut refused = HeaderMap::new();
         refused.insert("Nats-Expected-Stream", "other");
         patiently(async || {

@@ -21,7 +21,7 @@ const DEFAULTS: &str = "with defaults";
 pub(super) struct Library {
     language: &'static str,
     program: [&'static str; 2],
-    /// Whether done jobs and their results are kept. The program gets these words.
+    /// Whether done jobs and their results are kept, in the words that are passed to the program.
     settings: &'static str,
     adds: &'static str,
     jobs: u64,
@@ -77,7 +77,8 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
             ..typescript
         },
         typescript,
-        // Celery's defaults keep no results and acknowledge a job before it runs, so they compare with nothing here.
+        // By default, Celery keeps no results and acknowledges a job before it runs, so its defaults are not comparable with
+        // any load here.
         Library {
             language: "Python",
             program: ["python3", "node/sdk/tests/bench.py"],

@@ -29,7 +29,7 @@ const BODY: [u8; 256] = [b'x'; 256];
 #[derive(Clone, Copy)]
 enum Role {
     Producer,
-    /// Holds so many jobs.
+    /// A member that holds this many jobs at once.
     Member(u32),
     Puller,
     /// A member that stores a message with each acknowledgement.
@@ -77,7 +77,7 @@ struct Load<'a> {
     only_produces: bool,
 }
 
-/// Returns false if the nodes have no queues. A group then stands in for them, which deletes nothing.
+/// Returns false if the nodes do not support queues. The loads then use a plain consumer group, which deletes nothing.
 pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut conn = Conn::open(leader)?;
     let has_queues = conn.ask("QUEUES\n", |_| Ok(())).is_ok();

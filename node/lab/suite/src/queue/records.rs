@@ -18,7 +18,7 @@ const KEPT: u64 = 1_000_000;
 const MOST_FIND_MS: f64 = 5.0;
 pub(super) const MOST_PAUSE_MS: f64 = 100.0;
 
-/// It is as long as the ids that the libraries make.
+/// Returns a job id of the same length as the ids that the libraries make.
 fn id(number: u64) -> String {
     format!("job{number:015}")
 }

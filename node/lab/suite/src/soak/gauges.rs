@@ -23,7 +23,8 @@ enum Gauge {
     Memory(u32),
     Descriptors(u32),
     Threads(u32),
-    /// The log's folder and the index's are apart, because the steps of the log would hide an index that grows.
+    /// The log's folder is measured separately from the index's, because the jumps in the log's size would hide a growing
+    /// index.
     Log(PathBuf),
     Index(PathBuf),
     Files(PathBuf),

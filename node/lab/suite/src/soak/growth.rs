@@ -1,7 +1,7 @@
 //! Decides whether a series of samples keeps growing.
 //!
-//! Disk and memory move like a saw, and a cache or an allocator can step up once. So the samples are divided into three
-//! periods, and the medians must rise from each period to the next.
+//! Disk and memory use follow a sawtooth pattern, and a cache or an allocator can step up once. So the samples are divided
+//! into three periods, and the medians must rise from each period to the next.
 
 /// The medians of three periods of equal length.
 #[derive(Clone, Copy, Debug)]

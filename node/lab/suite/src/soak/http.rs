@@ -58,7 +58,7 @@ pub(super) fn is_healthy(gateway_port: u16) -> bool {
     ask(gateway_port, "GET /api/topics", "").is_ok()
 }
 
-/// A topic and its group come and go, with a stream, sockets and a worker that never say goodbye.
+/// Creates and deletes a topic and its group, with a stream, sockets and a worker that disconnect without closing properly.
 pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
     let (port, topic) = (round.gateway_port, format!("web.{}", round.number));
     let group = format!("/api/groups/{topic}/workers");

@@ -40,7 +40,7 @@ fn publish(topic: &str, bytes: usize, options: &str) -> String {
     format!("PUBLISH {topic} {bytes} {options}\n{}", "x".repeat(bytes))
 }
 
-/// Runs `work`, and then `cleanup` also if the work has failed. A failover can interrupt the cleanup, so that is repeated.
+/// Runs `work`, and then `cleanup`, even if the work has failed. Retries the cleanup, because a failover can interrupt it.
 pub(super) fn with_cleanup(
     node: &NodeSpec,
     cleanup: &[String],
@@ -81,7 +81,8 @@ pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
 
 /// Writes about a megabyte a second in all, so that the log is cut every minute.
 pub(super) fn retained(round: &Round<'_>) -> anyhow::Result<()> {
-    // A node remembers 10,000 producers after their ids. With one for each message, it reaches that bound in the warm-up.
+    // A node remembers 10,000 producers after their ids have expired. With a new producer for each message, it reaches that
+    // limit during the warm-up.
     let small = (0..50).map(|at| publish("events", 200, &format!("--id {:016x}-1", round.number * 50 + at)));
     let large = (0..4).map(|_| publish("blobs", 64 << 10, ""));
     ask_all(&mut Conn::open(round.node)?, small.chain(large))
@@ -165,7 +166,7 @@ fn work(conn: &mut Conn, group: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A group comes with its topic, and another one on a lasting topic. Both go with open jobs and a member.
+/// Creates one group on a new topic, and another on a permanent topic. Deletes both while they have open jobs and a member.
 pub(super) fn groups(round: &Round<'_>) -> anyhow::Result<()> {
     let (topic, group) = (format!("batch.{}", round.number), format!("g{}", round.number));
     let cleanup = [

@@ -186,7 +186,7 @@ impl ConversationCommand {
     }
 }
 
-/// A line that a [`ConversationCommand`] brings.
+/// A line sent in reply to a [`ConversationCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConversationReply {
     Page(ConversationPage),

@@ -74,7 +74,7 @@ pub struct NewsPage {
 /// A command about the users of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleCommand {
-    /// Waits a short time for the news behind a position. Without a position, it returns the current one.
+    /// Waits a short time for news after a position. Without a position, it returns the current position.
     News(Option<NewsPosition>),
     Remove(String),
     /// Asks when these users were last removed.
@@ -143,7 +143,7 @@ impl PeopleCommand {
     }
 }
 
-/// A line that a [`PeopleCommand`] brings.
+/// A line sent in reply to a [`PeopleCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleReply {
     News(NewsPage),

@@ -1,5 +1,5 @@
-//! `SCHEDULE` and `SCHEDULES`, and their answers. They are no variants of [`super::Command`], because programs match that type
-//! exhaustively.
+//! `SCHEDULE` and `SCHEDULES`, and their answers. They are not variants of [`super::Command`], because programs match that
+//! type exhaustively.
 
 mod of_queue;
 mod syntax;
@@ -118,18 +118,18 @@ impl ScheduleCommand {
 #[non_exhaustive]
 pub enum ScheduleReply {
     Set(Box<ScheduleDetails>),
-    /// With the schedule's name.
+    /// The schedule with this name was deleted.
     Deleted(String),
     Page(SchedulePage),
-    /// With the name that no schedule has.
+    /// No schedule has this name.
     NoSchedule(String),
     /// The cron expression or the zone is wrong. The text says why.
     BadSchedule(String),
     /// The cluster has no room for the schedule. The text names the limits.
     TooMany(String),
-    /// With the job of a run that was requested.
+    /// The requested run was enqueued as this job.
     Run(Enqueued),
-    /// The queue did not take that job. The text says why.
+    /// The queue refused the job of the requested run. The text says why.
     RunRefused(String),
 }
 

@@ -1,4 +1,4 @@
-//! `STOP`, with which a member says where it has stopped taking records. It is no variant of [`super::Command`], because
+//! `STOP`, with which a member says where it has stopped taking records. It is not a variant of [`super::Command`], because
 //! programs match that type exhaustively.
 
 use super::words::{

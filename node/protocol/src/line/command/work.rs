@@ -100,7 +100,7 @@ pub enum WorkRequest {
         receipt: String,
         count: usize,
     },
-    /// Redrives or drops those of the dead letters whose offsets are `within` a range.
+    /// Redrives or drops the selected dead letters whose offsets lie in the range `within`.
     Settle {
         redrives: bool,
         letters: Letters,
@@ -189,7 +189,7 @@ impl<'a> Options<'a> {
         Ok(bytes.map(|bytes| stored_error(&String::from_utf8_lossy(&bytes)).to_owned()))
     }
 
-    /// Takes the first start. A second one stays, and is refused as unused.
+    /// Consumes the first start option. A second one is left over, and is refused as an unused option.
     fn start(&mut self) -> Result<SubscribeStart, LineError> {
         Ok(if self.take("--start").is_some() {
             SubscribeStart::Beginning
@@ -218,7 +218,7 @@ impl<'a> Options<'a> {
                 values.0.push((field, parse_value(field, word, self.usage)?));
             }
         }
-        // The conversion would round a share into its range.
+        // Check before converting, because the conversion would clamp an invalid share into its range.
         values.check().map(|()| values)
     }
 

@@ -110,7 +110,7 @@ impl Quorum {
                 id: member.id.clone(),
                 troubles: troubles(is_present, reported(member), seen),
             });
-            // The leader's own measurements decide about its links.
+            // For the leader's links, only the leader's own measurements count.
             let others =
                 (members.iter().enumerate()).filter(|(to, _)| leading.is_none_or(|(at, _)| at != *to));
             for (to, other) in others {

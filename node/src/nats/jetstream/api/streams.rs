@@ -33,7 +33,7 @@ struct ListRequest {
 #[serde(default, deny_unknown_fields)]
 struct DeleteRequest {
     seq: u64,
-    /// Cleaning erases a deleted message later, with or without this.
+    /// Ignored: cleaning later erases a deleted message regardless of this flag.
     #[serde(rename = "no_erase")]
     _no_erase: bool,
 }

@@ -31,7 +31,7 @@ impl JetStream {
         let session = &self.node.session;
         let mut cluster = json!({ "name": "wiber", "leader": session.leader_name().unwrap_or_default() });
         let replicas = session.followers().into_iter().map(|follower| {
-            // `nats server check` takes 0 for a replica that has never answered.
+            // `nats server check` interprets 0 as a replica that has never answered.
             let active_ns = i64::try_from(follower.silent.as_nanos())
                 .unwrap_or(i64::MAX)
                 .max(1);
@@ -51,8 +51,8 @@ impl JetStream {
         cluster
     }
 
-    /// Returns the field `cluster` of a stream or a consumer with `copies`. Tools compare the replicas with that number, so
-    /// the others are left out; first those that are not current.
+    /// Returns the field `cluster` of a stream or a consumer that is configured with `copies` replicas. Tools compare the
+    /// listed replicas with that number, so surplus replicas are left out, starting with those that are not current.
     pub(super) fn cluster_of(&self, copies: usize) -> Value {
         let mut cluster = self.cluster();
         if let Some(replicas) = cluster.get_mut("replicas").and_then(Value::as_array_mut) {
@@ -96,7 +96,8 @@ impl JetStream {
         usage
     }
 
-    /// Returns the only account of `/jsz`, or why not. A majority must confirm that this node is current.
+    /// Returns the only account of `/jsz`, or the reason why it is unavailable. A majority must confirm that this node is
+    /// current.
     pub(in crate::nats) async fn account_details(
         &self,
         session: &Session,
@@ -118,14 +119,15 @@ impl JetStream {
         }
         (account["name"], account["id"], account["stream_detail"]) =
             (json!("$G"), json!("$G"), listed.into());
-        // The exporter takes these for the account's limits.
+        // The exporter reads these two fields as the account's limits.
         (account["reserved_memory"], account["reserved_storage"]) = (json!(u64::MAX), json!(u64::MAX));
         Ok(account)
     }
 }
 
 impl Api<'_> {
-    /// Returns the field `cluster` of a stream, or of its consumer. One with 0 `copies` has those of the stream.
+    /// Returns the field `cluster` of a stream, or of its consumer. If `copies` is 0, the stream's number of replicas is
+    /// used.
     pub(super) fn cluster_of(&self, stream: &str, copies: usize) -> Value {
         let copies = if copies > 0 {
             copies

@@ -16,13 +16,13 @@ use crate::nats::{op::Message, router::Router};
 
 /// A pull ends this much before its client stops listening, so that no message arrives too late.
 const EARLY: Duration = Duration::from_millis(5);
-/// Shorter heartbeat intervals count as this one.
+/// The minimum heartbeat interval. Shorter intervals are raised to this value.
 const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
 /// With flow control, the client must confirm each time that it has handled this many bytes. Deliveries pause at twice
 /// as many.
 const FLOW_BYTES: usize = 1 << 20;
 
-/// What a request still takes.
+/// How much a request can still receive.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     pub messages: u64,
@@ -62,7 +62,8 @@ pub(super) struct Flow {
 pub(super) struct Pull {
     pub reply: String,
     pub budget: Budget,
-    /// Whether the request ends as soon as there are no more messages. A `no_wait` with `expires` waits for its first.
+    /// Whether the request ends as soon as there are no more messages. A `no_wait` request with `expires` waits for its
+    /// first message.
     pub ends_when_empty: bool,
     pub no_wait: bool,
     /// Whether this node has applied all that was committed when the request arrived.

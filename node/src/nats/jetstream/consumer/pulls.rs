@@ -22,7 +22,7 @@ pub(super) struct Pulls {
     waiting: VecDeque<Pull>,
     /// The number of requests that were ever added.
     pub added: u64,
-    /// How many of those wait for messages.
+    /// The number of requests in `added` that wait for messages.
     added_patient: u64,
     /// Whether the consumer is deleted.
     pub is_closed: bool,
@@ -47,7 +47,7 @@ impl Pulls {
         was_waiting
     }
 
-    /// Ends the requests whose clients must not read all that a consumer with `config` delivers.
+    /// Ends each request whose client lacks the right to read everything that a consumer with `config` delivers.
     pub(super) fn end_forbidden(&mut self, router: &mut Router, config: &Arc<ConsumerConfig>) {
         self.waiting.retain_mut(|pull| {
             let checked = pull.limit.as_mut().map_or(Ok(()), |limit| limit.check(config));
@@ -118,7 +118,7 @@ impl Pulls {
         taken
     }
 
-    /// Calls `serve` with only the first `added` requests, as far as they still wait.
+    /// Calls `serve` with only the requests that were among the first `added` and are still waiting.
     pub(super) fn with_first<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
@@ -136,7 +136,7 @@ impl Pulls {
         while let Some(mut pull) = self.waiting.pop_front() {
             match pull.backlog(router) {
                 None => continue,
-                // The message is already counted, so a slow client gets it if there is no other.
+                // The delivery is already counted, so a slow client gets the message if no other client can take it.
                 Some(MAX_BACKLOG..) if congested < self.waiting.len() => {
                     congested += 1;
                     self.waiting.push_back(pull);
@@ -187,7 +187,7 @@ impl Pulls {
         unsure.is_none()
     }
 
-    /// Ends those of the first `added` requests that do not wait.
+    /// Ends each non-waiting request among the first `added` requests.
     pub(super) fn end_impatient(&mut self, router: &mut Router, added: u64, status: &str) {
         self.waiting.retain(|pull| {
             let ends = pull.ends_when_empty && pull.serial < added;

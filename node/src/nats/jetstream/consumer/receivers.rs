@@ -55,7 +55,8 @@ impl Waiting {
         change(&mut self.inner.lock(), &mut self.jetstream.hub.router.lock())
     }
 
-    /// Adds a request for messages. `is_current` means that a read index has followed it. Fails with the status for the client.
+    /// Adds a request for messages. `is_current` means that this node has applied a read index obtained after the request
+    /// arrived. The error is the status for the client.
     pub(in crate::nats) fn pull(
         session: &Session,
         consumer: &NatsConsumer,

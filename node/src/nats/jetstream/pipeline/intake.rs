@@ -1,5 +1,5 @@
-//! Lets the acknowledgements of a busy worker share commits. Those that want no answer wait while the connection's previous
-//! batch is being committed, unless something else follows them.
+//! Lets the acknowledgements of a busy worker share commits. An acknowledgement that needs no answer waits while the
+//! connection's previous batch is being committed, unless another kind of operation follows it.
 
 use std::collections::VecDeque;
 

@@ -140,7 +140,7 @@ impl State {
         });
     }
 
-    /// Stores the child for the place `link`. If `renews` is set, the child replaces the one that has this place.
+    /// Stores a child at the join position `link`. If `renews` is set, the new child replaces the child at that position.
     fn store_child(&mut self, link: ParentLink, record: &Record, renews: bool) -> PublishOutcome {
         let child = Child {
             number: self

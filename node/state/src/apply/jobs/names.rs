@@ -106,7 +106,8 @@ impl State {
         });
     }
 
-    /// Returns whether `op` would move a queue while a handler relies on its unique name. A move forgets all deliveries.
+    /// Returns whether `op` would move a queue's position while a running job holds a unique name. Such a seek forgets all
+    /// deliveries.
     pub(in crate::apply) fn frees_running_name(&self, topic: &str, op: &GroupOp) -> bool {
         let moves_queue = matches!(op.action, GroupAction::Seek { .. }) && op.group == QUEUE_GROUP;
         let has_names = |number| {

@@ -48,7 +48,7 @@ impl State {
         }
     }
 
-    /// Removes the mark from a complete join when another attempt begins, which may get past the error.
+    /// Clears the blame from a complete join when another attempt begins, because the new attempt may get past the error.
     pub(super) fn forget_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
@@ -102,7 +102,7 @@ impl State {
         self.date_join(id);
     }
 
-    /// Makes the retry due for a complete join that it does not renew at once.
+    /// Marks the parent's retry as due for a complete join that the retry does not renew at once.
     fn cover_by_retry(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
@@ -167,12 +167,12 @@ impl State {
             }
         });
         for step in &mut steps {
-            // The times of steps count from their job's enqueue.
+            // Reset the step's times, because they are relative to the enqueue of the old job.
             (step.start_ms, step.end_ms) = (0, step.end_ms.and(Some(0)));
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // If the old job ended while it waited here, these children were cancelled with it.
+                    // If the old job ended while it waited in this join, the join's children were cancelled with it.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.cover_by_retry(id);

@@ -33,7 +33,7 @@ pub(super) struct Plan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
     pub stage: Option<StepStage>,
     pub ends: bool,
-    /// How long ago the wait has timed out. The job has waited for a worker since.
+    /// How long ago the wait timed out. Since then, the job has been waiting for a worker.
     pub overdue_ms: u64,
     pub sleeps_until_ms: Option<u64>,
     /// The messages to store, each with its index among the request's messages.

@@ -150,7 +150,7 @@ impl Backlog {
         self.next
     }
 
-    /// Returns the offset at which the search for new records stands.
+    /// Returns the current offset of the search for new records.
     pub(crate) fn position(&self, source: Source<'_>) -> u64 {
         if self.is_idle {
             source.topic.high_watermark + 1

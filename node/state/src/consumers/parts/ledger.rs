@@ -72,7 +72,7 @@ pub(crate) struct Ledger {
 /// The effects of one change of a consumer, to be reported to the topics and to the jobs' history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChangeEffects {
-    /// The offset, the final state and the attempts of each job that has ended.
+    /// `(offset, final state, attempts)` for each job that has ended.
     pub ends: Vec<(u64, JobState, u64)>,
     /// The offsets of the dead letters that were redriven or dropped, and that no job needs any more.
     pub letters: Vec<u64>,

@@ -87,7 +87,8 @@ impl Consumer {
             .hand_out(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        // The responsive workers cannot run the jobs with steps. These jobs would wait for ever if a silent member got none.
+        // The responsive workers cannot run jobs with steps, so give those jobs to a silent member. Otherwise they would
+        // wait for ever.
         if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
             let silent = self.silent_takers(emptying, true, now_ms, Holder::knows_steps);
             if !silent.is_empty() {

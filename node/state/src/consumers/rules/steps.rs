@@ -17,7 +17,7 @@ use crate::consumers::{
 /// rest.
 const MOST_WOKEN: usize = 4_096;
 const MOST_RECALLED: usize = 64;
-/// The same bound for the sleeping jobs that unlock their keys.
+/// Maximum number of sleeping jobs that unlock their keys in one dispatch. The next entry continues with the rest.
 const MOST_UNLOCKED: u64 = if cfg!(test) { 2 } else { 1_024 };
 
 impl Consumer {
@@ -50,14 +50,14 @@ impl Consumer {
         due.len() as u64
     }
 
-    /// Returns a sleeping job that still has its key although `order: key` is off. Children may then have keys, and a
-    /// child must not wait for the lock of a job that waits for the child.
+    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. With that setting off,
+    /// children may have keys, and a child would deadlock if it waited for a lock held by its sleeping parent.
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
         first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())
     }
 
-    /// Returns how many jobs have unlocked their keys.
+    /// Unlocks the keys of sleeping jobs after `order: key` was turned off. Returns the number of these jobs.
     pub(super) fn unlock_sleepers(&mut self, context: &Context<'_>) -> u64 {
         let mut count = 0;
         while let Some(offset) = self.sleeper_to_unlock().filter(|_| count < MOST_UNLOCKED) {

@@ -91,7 +91,7 @@ impl Consumer {
         self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the expired deadlines of jobs that have no holder and are cancelled, deleted or in `Place::Watched`.
+    /// Handles the expired deadlines of jobs that have no holder and are cancelled, deleted or in `PendingPlace::Watched`.
     /// Runs after every change of a consumer, because the search for jobs to deliver never visits these jobs.
     pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
         self.end_watched(context);
@@ -112,7 +112,7 @@ impl Consumer {
         self.schedule_dispatch(context.now_ms);
     }
 
-    /// Ends the attempts of the jobs in `Place::Watched` whose deadlines have passed.
+    /// Ends the attempts of the jobs in `PendingPlace::Watched` whose deadlines have passed.
     fn end_watched(&mut self, context: &Context<'_>) {
         while let Some(offset) = self.pending().first_due(Wait::Deadline, context.now_ms) {
             self.pass(offset, Transition::Overdue, context);

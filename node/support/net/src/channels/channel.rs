@@ -1,4 +1,4 @@
-//! The state of all channels of one connection, and reading and writing one of them.
+//! Keeps the state of all channels of one connection, and implements reading and writing for a channel.
 
 use std::{
     collections::BTreeMap,
@@ -21,15 +21,16 @@ pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
 const PAUSE_BYTES: usize = 256 << 10;
-/// Frames without data never wait. The connection ends beyond this size, because the other side sends without reading.
+/// Maximum size of the unsent frames. Frames without data are queued without waiting, so they pile up if the other side
+/// sends without reading. The connection ends beyond this size.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Open = 1,
-    /// Allows one data frame of up to the number of bytes.
+    /// Allows the other side to send one data frame. This frame's number is the maximum size in bytes.
     Grant = 2,
-    /// The number of bytes follows.
+    /// Carries data. This frame's number says how many bytes follow.
     Data = 3,
     /// Closes both directions.
     Close = 4,
@@ -205,7 +206,8 @@ impl Shared {
     }
 }
 
-/// A connection within another one. One clone may read while another writes. Dropping the last clone closes it.
+/// A logical connection inside a shared TCP connection. One clone may read while another writes. Dropping the last clone
+/// closes the channel.
 #[derive(Clone)]
 pub struct Channel(Arc<Handle>);
 

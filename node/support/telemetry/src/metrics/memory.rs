@@ -1,8 +1,8 @@
-//! How close this process is to running out of memory.
+//! Measures how close this process is to running out of memory.
 //!
-//! The limit is that of the machine, or of the process's control group or one above it, whichever has the least room left.
-//! The use includes the other processes under that limit. It leaves out the page cache, which a log fills and the kernel
-//! takes back. See `proc(5)`, and the kernel's `cgroup-v2.rst` and `cgroup-v1/memory.rst`.
+//! The machine, the process's control group and its parent groups can each limit memory. The limit with the least room left
+//! counts. Its usage includes the other processes under that limit. The usage excludes the page cache, which the log fills
+//! and the kernel can reclaim. See `proc(5)`, and the kernel's `cgroup-v2.rst` and `cgroup-v1/memory.rst`.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use std::{
 
 use super::{Page, proc_file::number_after};
 
-/// A limit of memory, and its use.
+/// A memory limit, and how much of it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
     pub used_bytes: u64,
@@ -68,7 +68,7 @@ fn tightest(read: Read<'_>) -> Option<Memory> {
         .min_by_key(|memory| memory.limit_bytes.saturating_sub(memory.used_bytes))
 }
 
-/// Returns the folders of the process's control groups, and of the visible ones above them.
+/// Returns the folders of the process's control groups, and of their visible ancestors.
 fn folders(read: Read<'_>) -> Vec<PathBuf> {
     let (own, mounts) = (
         read(Path::new("/proc/self/cgroup")),

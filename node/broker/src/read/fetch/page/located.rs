@@ -1,4 +1,4 @@
-//! Adds records to a page by their locators (`index/locators.rs`), which reads and checks only the records' own bytes.
+//! Adds records to a page with the help of locators (`index/locators.rs`). Only the records' own bytes are read and checked.
 
 use std::{
     io,
@@ -18,14 +18,15 @@ use crate::{
     read::live::LiveReader,
 };
 
-/// Neighbouring records of one entry share a read of up to this size.
+/// Neighbouring records of one entry are loaded with a single read of up to this many bytes.
 const SHARED_READ_BYTES: usize = 16 << 10;
 
 impl Page {
-    /// Adds records until the page is full, or no locator has the next one. Returns whether any were added. Blocks.
+    /// Adds records until the page is full, or until no locator lists the next record. Returns whether any were added.
+    /// Blocks.
     ///
-    /// After an error, the locator or the log is damaged. The locator is discarded, and the caller's read of the whole
-    /// entry starts the repair of the log if that is needed.
+    /// An error means that the locator or the log is damaged. The locator is then discarded, and the caller reads the whole
+    /// entry. If the log is damaged, that read starts the repair.
     pub(super) fn add_located(&mut self, reader: &LiveReader) -> bool {
         let first = self.records.len();
         while !self.is_full()

@@ -1,4 +1,4 @@
-//! Finds out that a job will get no result. Such an end publishes nothing, so the wait asks the job's group from time to time.
+//! Detects that a job will get no result. Nothing is published in that case, so the wait polls the job's group.
 
 use std::time::Duration;
 
@@ -8,15 +8,17 @@ use wiber_protocol::jobs::{JobQuery, JobState};
 use super::AwaitedResult;
 use crate::{Consistency, Read, ReadError, ReadFrom, ResultError, WorkError};
 
-/// The pause before a question doubles from the first to the longest. A quick job causes no question.
+/// The first pause between polls. The pause then doubles up to the maximum. A job that ends quickly causes no poll.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// The waits of one client ask in turn, with this pause, so that thousands of them do not delay its other reads.
+/// The waits of one client poll one at a time, with this pause in between. So thousands of waits do not delay the client's
+/// other reads.
 const TURN_PAUSE: Duration = Duration::from_millis(5);
 const DELAYED_PAGE: u64 = 128;
 
 impl AwaitedResult {
-    /// Waits until the job has ended, and returns the error for the case that it has no result. Never returns if the job cannot be found.
+    /// Waits until the job has ended, and returns the error to report if no result is stored. Never returns if the job
+    /// cannot be found.
     pub(super) async fn await_end(&self) -> ResultError {
         let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
         let mut delayed_at = None;
@@ -44,7 +46,7 @@ impl AwaitedResult {
         std::future::pending().await
     }
 
-    /// If the job is a delayed message, returns an offset below the one that it will get.
+    /// If the job is still a delayed message, returns an offset that is lower than the job's future offset.
     async fn end_while_delayed(&self) -> Result<Option<u64>, ReadError> {
         let page = self
             .client
@@ -67,7 +69,8 @@ impl AwaitedResult {
         }
     }
 
-    /// Follows a job that was delayed when its topic ended at `delayed_at`, and sets its `offset` once it has one.
+    /// Tracks a delayed job, and sets `offset` once the job has an offset. `delayed_at` is where the topic ended while the
+    /// job was still delayed.
     async fn follow_delayed(
         &self,
         delayed_at: &mut Option<u64>,

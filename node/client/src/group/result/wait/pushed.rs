@@ -32,8 +32,8 @@ impl AwaitedResult {
             .ok()?
     }
 
-    /// Serves a wait without an offset, if the result is kept in the job's record, where no subscription sees it. A job without a
-    /// result does not end such a wait, because its id may be used again.
+    /// Looks for a result that is stored in the job's record, where a subscription cannot see it. Used by waits that have no
+    /// offset. Such a wait continues if the job ends without a result, because another job may reuse the id.
     pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {
         if self.offset.is_some() {
             return None;

@@ -27,7 +27,7 @@ use crate::{
 
 const NEW: &str = QUEUES[0];
 const OLD: &str = QUEUES[1];
-/// The second group of each queue. Its order by key comes and goes.
+/// The second group of each queue. Its order by key is turned on and off during the simulation.
 const AUDIT: &str = "audit";
 const GROUPS: [(&str, &str); 4] = [(NEW, QUEUE_GROUP), (NEW, AUDIT), (OLD, QUEUE_GROUP), (OLD, AUDIT)];
 const KEYS: [&str; 6] = ["a.1", "a.1", "a.2", "b.1", "b.2", "c"];
@@ -35,7 +35,8 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const NEVER: Duration = Duration::from_millis(NEVER_MS);
 
 impl Clients {
-    /// Starts the clients. In log format 3, they wait for the switch, and cause it after `delay`.
+    /// Starts the clients. In log format 3, they wait for the switch to the next format, which their operator triggers after
+    /// `delay`.
     pub(crate) fn start_queues(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::idle(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
@@ -112,7 +113,7 @@ impl Program {
         }
         match self.client.enqueue(topic, job).await {
             Ok(_) | Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
-            // This queue has its order by key at times.
+            // Order by key is sometimes turned on for this queue.
             Err(error) if topic == OLD && error.to_string().contains("bad_priority") => {}
             Err(error) => self.fail(&format!("a job with a priority: {error}")),
         }
@@ -189,7 +190,7 @@ impl Program {
         }
     }
 
-    /// Returns whether a job ends the connection of its worker. Some do so twice, so that they must then go alone.
+    /// Returns whether a job ends the connection of its worker. Some jobs do so twice, and must then be isolated.
     fn crashes(&self, job: &RecordDetails) -> bool {
         self.world().settings().has_lanes && job.offset.is_multiple_of(5) && job.delivery < Some(3)
     }
@@ -291,7 +292,7 @@ impl Program {
 
     fn group_settings(&self) -> GroupChanges {
         let mut changes = GroupChanges::default();
-        // A job that has crashed two workers needs attempts to fail again.
+        // A job that has crashed two workers needs spare attempts, so that it can fail again.
         let attempts = if self.world().settings().has_lanes { 5 } else { 3 };
         (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(attempts));
         changes.backoff_ms = Some(vec![0, self.dice.between(40, 120)]);
@@ -311,7 +312,7 @@ impl Program {
     async fn declare(&self, topic: &str) {
         let mut changes = QueueChanges::default();
         (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
-        // With priorities, one queue never has an order, and that of the other comes and goes.
+        // With priorities, one queue never has order by key, and the other has it turned on and off.
         let is_unordered = if topic == NEW {
             self.world().settings().has_priorities
         } else {
@@ -398,8 +399,8 @@ impl Program {
         self.allow(group.lanes(None, 9).await);
     }
 
-    /// Ends the pauses of lanes. Lanes and limits stay, because every job must end under them. Before log format 5, a lost node can
-    /// keep a place of `max_running` for ever, so that limit goes.
+    /// Resumes all paused lanes. Lanes and limits stay, because every job must be able to end under them. Before log format
+    /// 5, `max_running` is removed, because a lost node's job can count towards it for ever.
     async fn unpause_lanes(&self, group: &Group) {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();

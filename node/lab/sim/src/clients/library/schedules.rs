@@ -17,8 +17,8 @@ const NAMES: [&str; 2] = ["first", "second"];
 const SHARED: &str = "shared";
 
 impl Program {
-    /// Begins once the log has the format for schedules, so that the workers also run in older ones. At the end, deletes the
-    /// schedules, so that the log comes to rest.
+    /// Waits until the log format supports schedules, so that the workers also run in older formats. At the end, deletes the
+    /// schedules, so that the log stops growing.
     pub(super) async fn keep_schedules(self) {
         while !self.oracle().has_format_for_schedules() {
             if self.clients.is_winding_down() {

@@ -133,7 +133,8 @@ impl Program {
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
-    /// Returns the queue and the id of a job that is open or dead, and has this need if one is given.
+    /// Returns the queue and the id of a job that is open or dead. If `need` is given, the job must be waiting for that
+    /// input.
     fn some_flow(&self, need: Option<AwaitedInput>) -> Option<(&'static str, String)> {
         let mut jobs = self.oracle().open_flows();
         jobs.retain(|job| need.is_none_or(|need| need == job.2));
@@ -243,7 +244,7 @@ impl Program {
 
     /// Retries the dead jobs until all have ended, and then deletes the queues. Never returns.
     async fn clear_flows(&self) {
-        // A deletion without an answer may have taken effect after its declaration.
+        // An unanswered deletion may have taken effect after the queue was declared again.
         for queue in FLOWS {
             self.declare_flows(queue).await;
         }

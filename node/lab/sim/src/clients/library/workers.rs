@@ -26,7 +26,7 @@ use crate::{
 const GROUP: &str = "crew";
 const RESULTS: &str = "work.results";
 const ACK_TIMEOUT_MS: u64 = 300;
-/// The first key is hot.
+/// The first key is listed several times, so it gets more jobs.
 const KEYS: [&str; 12] = ["a", "a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 impl Clients {

@@ -147,7 +147,7 @@ impl Program {
             match (consumer, self.dice.between(0, 12)) {
                 (_, 0) => continue,
                 ("bill", luck) => {
-                    // A stalled worker finishes an order that another one has got.
+                    // A stalled worker finishes an order that was redelivered to another worker meanwhile.
                     sleep(self.dice.pause(0, if luck == 1 { 600 } else { 2 })).await;
                     conn.request("bills", &format!("Wiber-Ack: {}", order.reply), &order.body)
                         .await?

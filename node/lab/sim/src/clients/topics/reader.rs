@@ -18,7 +18,7 @@ pub(super) struct KeyReader {
 
 #[derive(Clone, Copy)]
 enum Range {
-    /// The default of a value or a table.
+    /// The default range when reading a value or a table.
     Whole,
     Last(usize),
     From {

@@ -25,7 +25,7 @@ pub(crate) struct Delivered {
     pub message: StreamMessage,
     pub sequence: u64,
     pub attempt: u64,
-    /// The number of the delivery among all of the consumer.
+    /// The position of this delivery among all deliveries of the consumer.
     pub number: u64,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Streams {
     /// The messages of each stream according to the log, including deleted ones.
     stored: BTreeMap<&'static str, Vec<StreamMessage>>,
     stored_bodies: BTreeSet<String>,
-    /// Each node's claim that a message has this sequence, or with `None` that it is never stored.
+    /// What the nodes have claimed: the node, the message, and its sequence. `None` means that the message is never stored.
     claims: Vec<(String, StreamMessage, Option<u64>)>,
     /// Each rise of the floor of a stream or a subject, with its time in simulated microseconds.
     floors: BTreeMap<String, Vec<(u64, u64)>>,
@@ -123,7 +123,7 @@ impl Oracle {
         self.0.lock().streams.floor_at(name, time_us)
     }
 
-    /// Notes the node `who`'s claim that a message has this sequence, or with `None` that it is never stored.
+    /// Notes that the node `who` claims a sequence for a message. `None` means that the message is never stored.
     pub(crate) fn nats_claims(
         &self,
         world: &World,

@@ -26,7 +26,8 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
-    /// Checks the records of the entry `index`. Takes those that mean nothing to the other checks out of `batch` and `outcomes`.
+    /// Checks the records of the entry `index`. Removes the records that are irrelevant to the other checks from `batch` and
+    /// `outcomes`.
     pub(super) fn screen(
         &mut self,
         world: &World,

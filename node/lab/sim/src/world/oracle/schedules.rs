@@ -25,9 +25,9 @@ use crate::{count::Count, topic_names::SCHEDULED, world::World};
 
 struct Declared {
     schedule: Arc<Schedule>,
-    /// The time of the first run with the present times.
+    /// The time of the first run since the schedule's times last changed.
     first_ms: i64,
-    /// The earliest time that it could be when the last run was stored.
+    /// A lower bound for the time at which the last run was stored.
     stored_ms: i64,
     is_of_queue: bool,
     is_paused: bool,

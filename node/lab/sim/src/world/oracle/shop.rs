@@ -36,7 +36,7 @@ pub(super) struct Shop {
 
     /// The earliest and the latest end of each session in the world's time, by sequence.
     sessions: BTreeMap<u64, (u64, u64)>,
-    /// The log shows that the world's time has reached this.
+    /// The simulated time that has certainly been reached, according to the log.
     known_us: u64,
 }
 

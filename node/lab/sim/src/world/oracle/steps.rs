@@ -57,7 +57,7 @@ pub(super) struct StepOracle {
     changes: BTreeSet<String>,
     /// The tokens of the current entry's pulls.
     pulls: Vec<u64>,
-    /// The number of entries with records. Only these do the work that earlier ones have left.
+    /// The number of entries with records. Only such entries continue the work that earlier entries left unfinished.
     batches: u64,
     clock_ms: u64,
     format: u32,
@@ -65,7 +65,7 @@ pub(super) struct StepOracle {
     keep_per_key: BTreeMap<&'static str, Option<u64>>,
     /// When the simulation began to fill all disks.
     filled_at: Option<Instant>,
-    /// The reports that the known part of the log does not decide yet.
+    /// The reports that cannot be checked until the oracle knows more of the log.
     reports: Vec<Report>,
 }
 
@@ -76,7 +76,7 @@ struct Job {
     id: String,
     body: String,
     key: Option<String>,
-    /// Its unique name.
+    /// The job's unique name.
     name: Option<String>,
     priority: i8,
     offset: Option<u64>,
@@ -84,13 +84,13 @@ struct Job {
     /// The batches in which `life` last changed, and in which a dead job was last retried.
     changed_at: u64,
     retried_at: u64,
-    /// Whether a purge or the deletion of its queue has selected it.
+    /// Whether a purge or the deletion of the queue has selected the job.
     is_purged: bool,
     has_ttl: bool,
     may_be_replaced: bool,
-    /// Whether a full disk or a purge has taken its result.
+    /// Whether a full disk or a purge has deleted the job's result.
     lacks_result: bool,
-    /// Set if the current entry has retried it.
+    /// Set if the current entry has retried the job.
     retry: Option<Retry>,
     /// The join that the error of its last attempt names.
     blamed: Option<usize>,
@@ -100,14 +100,14 @@ struct Job {
     lease: Option<Lease>,
     timeouts: u64,
     deaths: u64,
-    /// Its last delivery, and whether the receipt of that is still valid.
+    /// The job's last delivery, and whether that delivery's receipt is still valid.
     delivery: u64,
     has_receipt: bool,
     /// The value of each step, with the delivery that stored it.
     values: BTreeMap<String, (String, u64)>,
     waits: BTreeMap<String, Wait>,
     signals: BTreeMap<String, String>,
-    /// The places in [`StepOracle::joins`] of its own joins, and of the join that has it as a child.
+    /// The positions in [`StepOracle::joins`] of the job's own joins, and of the join in which the job is a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
     /// Its last join, unless it has stored a value since.
@@ -116,7 +116,8 @@ struct Job {
     sleeps_in: Option<String>,
     /// The offsets of its values and signals in the hidden topic.
     notes: Vec<u64>,
-    /// The batches since which it should wake, should follow the end of its parent, and has no record.
+    /// The batch since which each of three conditions holds: the job should wake, it should follow the end of its parent,
+    /// and it has no record.
     wakes_since: Option<u64>,
     orphan_since: Option<u64>,
     removed_since: Option<u64>,
@@ -130,7 +131,7 @@ enum Life {
     Done,
     /// A request has cancelled this very job.
     Cancelled,
-    /// It has left its group by a purge, a deletion, its time to live, or the end of a job above it.
+    /// The job has left its group because of a purge, a deletion, its time to live, or the end of an ancestor.
     Gone,
 }
 
@@ -151,17 +152,19 @@ struct Join {
     is_listed: bool,
     /// What had become of each child when the handler got past the join.
     ends: Option<Vec<Life>>,
-    /// The `ends` and `children` that retries of the parent have undone, by its last delivery before each retry.
+    /// The `ends` and `children` that retries of the parent have undone, keyed by the parent's last delivery before each
+    /// retry.
     former: BTreeMap<u64, (Vec<Life>, Vec<usize>)>,
-    /// The batch that has last opened it again.
+    /// The batch that last reopened the join.
     reopened_at: u64,
-    /// Whether the next list must store the children anew that lack results.
+    /// Whether the children without results must be stored again when the parent next lists them.
     renews: bool,
-    /// Whether it has passed from a parent that had ended to the renewed parent. Results may have gone in between.
+    /// Whether a renewed parent has inherited the join from a parent that had ended. Results may have been deleted in
+    /// between.
     is_inherited: bool,
-    /// The retry of its parent that has not renewed its children yet.
+    /// A retry of the parent that has not renewed the join's children yet.
     due_retry: Option<Retry>,
-    /// The log format in which it began.
+    /// The log format in which the join began.
     format: u32,
 }
 
@@ -184,7 +187,7 @@ impl Job {
         }
     }
 
-    /// Returns whether a join may show `status` for the end `life` of this job.
+    /// Returns whether a join may show `status` for this job if the job ended as `life`.
     fn may_show(&self, life: Life, status: JobStatus) -> bool {
         match (life, status) {
             (Life::Done, JobStatus::Done)
@@ -342,7 +345,7 @@ impl StepOracle {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
-                    // A tiny sweep takes the result in some later entry.
+                    // A tiny sweep deletes the result in some later entry.
                     job.lacks_result |=
                         job.life == Life::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
@@ -392,7 +395,8 @@ impl StepOracle {
         job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
-    /// Like [`Self::may_go`], in the middle of an entry. A job above this one may have gone since the last audit.
+    /// Like [`Self::may_go`], in the middle of an entry. An ancestor of this job may have left its group since the last
+    /// audit.
     fn may_have_gone(&self, job: &Job) -> bool {
         std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_go(job))
     }

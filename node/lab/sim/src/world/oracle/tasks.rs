@@ -31,7 +31,7 @@ use crate::{count::Count, topic_names::TASKS, world::World};
 pub(super) struct Tasks {
     /// In the order of the log.
     jobs: Vec<Job>,
-    /// The position of the job that each id stands for, also as the id of a duplicate.
+    /// The position in `jobs` for each id, including the ids of duplicates.
     ids: BTreeMap<String, usize>,
     /// The ids of the purges and deletions that were made.
     changes: BTreeSet<String>,
@@ -50,15 +50,15 @@ struct Job {
     serial: Option<u64>,
     offset: Option<u64>,
     unique: Option<Unique>,
-    /// Its end from each entry on that has changed that. `None` stands for an open job.
+    /// The job's end status after each entry that changed it, by log index. `None` stands for an open job.
     ends: BTreeMap<u64, Option<JobStatus>>,
     /// The entry with the first accepted answer to each delivery.
     answers: BTreeMap<u64, u64>,
     successor: Option<String>,
     has_started: bool,
-    /// Whether a purge has selected it while it was open.
+    /// Whether a purge has selected the job while it was open.
     is_purged: bool,
-    /// Whether it is older than log format 5, so that its record may be incomplete.
+    /// Whether the job was stored before log format 5, so that its record may be incomplete.
     is_older: bool,
     /// From this log index on, the cluster may delete the record of the ended job.
     kept_until: Option<u64>,
@@ -242,7 +242,7 @@ impl Tasks {
         })
     }
 
-    /// Checks a duplicate. One that is sent again must get its first answer.
+    /// Checks a duplicate. If the same duplicate is sent again, it must get the same answer as the first time.
     fn keep(&mut self, world: &World, record: &Record, serial: u64) {
         let unique = record.extras().terms().and_then(|terms| terms.unique.as_ref());
         let is_rival = |job: &Job| {

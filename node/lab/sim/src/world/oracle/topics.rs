@@ -37,7 +37,7 @@ pub(super) struct Topics {
     unknown: Topic,
 }
 
-/// Why a record expires. At equal times, the age acts first.
+/// Why a record expires. If both causes apply at the same time, the age limit comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Expiry {
     Age,

@@ -23,7 +23,7 @@ const OTHER_TOPIC: LineError = LineError::Usage("the topic of a queue's schedule
 
 /// The options without a value.
 const FLAGS: [&str; 5] = ["--delete", "--pause", "--resume", "--run", "--declared"];
-/// A line with more options is refused. No valid one has as many.
+/// A line with more options is refused. No valid line has this many.
 const MAX_OPTIONS: usize = 64;
 
 /// A command about the schedules of one queue. Each text is a schedule's name.

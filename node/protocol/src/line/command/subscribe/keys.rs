@@ -58,7 +58,7 @@ impl Keys {
     }
 }
 
-/// A `SUBSCRIBE` command that may be limited to keys. [`crate::line::Command::parse`] refuses one that is.
+/// A `SUBSCRIBE` command that may be limited to keys. [`crate::line::Command::parse`] refuses a command with such a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySubscribeCommand<'a> {
     pub subscribe: SubscribeCommand<'a>,

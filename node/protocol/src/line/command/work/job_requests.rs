@@ -50,7 +50,7 @@ const BAD_NEXT: LineError =
 pub enum JobRequest {
     /// Asks for the cluster's log format.
     Format,
-    /// Asks for the leader, where a worker saves a hop for each job.
+    /// Asks for the leader's address. A worker that connects there saves a network hop for each job.
     Leader,
     /// Describes the worker of this connection's later memberships and pulls.
     Worker(WorkerInfo),
@@ -66,7 +66,7 @@ pub enum JobRequest {
         queue: String,
         job: JobRef,
     },
-    /// Like `Get`, but without all that a node must read from its log. With a serial, the id may be empty.
+    /// Like `Get`, but without the fields that a node must read from its log. With a serial, the id may be empty.
     Outline {
         queue: String,
         job: JobRef,
@@ -451,7 +451,7 @@ pub enum JobReply {
     Workers(WorkerList),
     Figures(Figures),
     Enqueued(Enqueued),
-    /// `None` if the cluster does not know the job, or no longer.
+    /// `None` if the job is unknown to the cluster or has been deleted.
     Job(Option<Box<JobRecord>>),
     Page(JobPage),
     /// For a single job that the cluster does not know, it has no `state`.
@@ -467,8 +467,9 @@ pub enum JobReply {
     Children(Option<ChildPage>),
     /// Whether the cluster knows the job. If so, the job has the signal now.
     Signalled(bool),
-    /// The end of the wait with this tag. The line is no answer to a command, and can come between any two.
-    /// The record lacks the job's data, key and attempts. `None` stands for a job that the cluster does not know, or no longer.
+    /// The end of the wait with this tag. The line is not an answer to a command, and can arrive between any two answers.
+    /// The record lacks the job's data, key and attempts. `None` means that the job is unknown to the cluster or has been
+    /// deleted.
     #[serde(skip)]
     Ended(u64, Option<Box<JobRecord>>),
 }
@@ -520,7 +521,7 @@ impl JobReply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Crashed {
-    /// Names this death when the worker confirms its report.
+    /// The number with which the worker confirms that it has reported this crash.
     pub ticket: u64,
     /// `member_left`, `ack_timeout` or `not_acknowledged`, as in the dead letter.
     pub reason: String,

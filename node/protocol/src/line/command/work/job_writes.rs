@@ -45,7 +45,7 @@ pub enum JobWrite<'a> {
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
-    /// Its values are not checked yet after parsing, so that a wrong one need not end the connection.
+    /// Parsing does not check the command's values, so that a wrong value need not end the connection.
     Step(StepCommand),
     /// `FAIL` with the name of the join whose children have caused the error. A retry of the job runs those children again.
     FailInJoin(FailCommand, String),
@@ -63,7 +63,7 @@ pub struct DoneCommand {
     pub content_type: Option<String>,
     /// Why the worker cannot send the result, such as a value that is no JSON.
     pub missing: Option<String>,
-    /// So many messages follow the result. The command is then a finish, and is answered like `BATCH --ack`.
+    /// The number of messages that follow the result. If set, the command is a finish, and is answered like `BATCH --ack`.
     pub with: Option<usize>,
 }
 
@@ -187,7 +187,7 @@ impl<'a> JobWrite<'a> {
     /// Parses a line without its end. Returns `None` for another verb. The error of a `FAIL` has no `body_bytes` and no body.
     pub fn parse(line: &'a [u8]) -> Option<Result<Self, PublishError>> {
         let chunk = line.utf8_chunks().next()?;
-        // The body of a line that is no text must still be skipped.
+        // Even if the line is not valid UTF-8, its body must be skipped.
         let is_text = chunk.invalid().is_empty();
         Some(match next_word(chunk.valid()) {
             ("ENQUEUE", rest) => with_body(rest, USAGE_ENQUEUE, |queue, bytes, rest| {

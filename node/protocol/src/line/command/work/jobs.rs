@@ -1,5 +1,5 @@
-//! The commands for queues, and for what people do with jobs. They are no variants of [`crate::line::Command`], because programs
-//! match that type exhaustively.
+//! The commands for queues, and for what people do with jobs. They are not variants of [`crate::line::Command`], because
+//! programs match that type exhaustively.
 
 use super::{
     super::{
@@ -68,7 +68,7 @@ pub enum JobsCommand {
         name: String,
         changes: QueueChanges,
     },
-    /// Like `Queue`, for settings that stand in the code of a program.
+    /// Like `Queue`, for settings that a program declares in its code.
     QueueBy {
         name: String,
         changes: QueueChanges,

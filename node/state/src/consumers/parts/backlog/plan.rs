@@ -40,7 +40,7 @@ pub struct Plan {
     pub(crate) bytes: u64,
     /// The number of jobs that the search has reached, whether it delivers or passes them.
     selected: u64,
-    /// Where the search stands after the plan.
+    /// The offset of the search after the plan is applied.
     pub next: u64,
 }
 

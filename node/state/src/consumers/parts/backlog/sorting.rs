@@ -77,8 +77,8 @@ impl Lanes {
         firsts.chain(self.sorting.again_from).min()
     }
 
-    /// Returns an offset below which no job waits in a lane or needs to be sorted again. Returns `None` if no job does
-    /// either.
+    /// Returns a lower bound for the offsets of the jobs that wait in a lane or must be sorted again. Returns `None` if
+    /// there are no such jobs.
     pub(super) fn low(&self) -> Option<u64> {
         (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
     }

@@ -129,7 +129,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// Returns the handler's steps by their names. The data of a child is that of its parent, a slash, and its place.
+    /// Returns the handler's steps with their names. A child's data is its parent's data, a slash, and the child's position.
     fn actions(&self) -> Vec<(String, Action)> {
         let path = &self.record.text;
         let (dice, level) = (self.program.clients.dice(path, 0), path.matches('/').count());
@@ -228,7 +228,7 @@ impl<'a> Run<'a> {
         match self.program.whim() {
             0..88 => sleep(dice.pause(0, 20)).await,
             88..91 => sleep(dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await,
-            // In a pair, only the features make jobs dead.
+            // With `--pairs`, only the features under test may make jobs dead.
             94..98 if self.program.world().settings().pairs.is_empty() => return Err(Exit::Reject),
             91..98 => return Err(Exit::Fail),
             _ => return Err(Exit::Crash),
@@ -352,7 +352,7 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // In a pair, a parent insists on all results as soon as a retry can bring them.
+        // With `--pairs`, a parent requires the results of all children, provided that a retry can produce them.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.whim() {

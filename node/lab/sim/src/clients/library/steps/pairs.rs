@@ -1,8 +1,9 @@
-//! Lets two features meet at one job. Each pair has a queue of its own, with a *meeting* as its producer and operator.
+//! Tests two features together on one job. Each pair has its own queue, and a *meeting*: the client that acts as the queue's
+//! producer and operator.
 //!
-//! The queue's main job runs until the meeting lets it go. Meanwhile the first feature begins, and then the second. Each
-//! beginning waits until the log or an answer shows the feature's effect, so faults can delay a meeting but cannot prevent it.
-//! If the first feature is a join, the second one acts on a child.
+//! The queue's main job runs until the meeting lets it end. Meanwhile the meeting starts the first feature, and then the
+//! second. Each time, it waits until the log or an answer shows the feature's effect, so faults can delay a meeting but
+//! cannot prevent it. If the first feature is a join, the second one acts on a child.
 
 mod handler;
 
@@ -174,7 +175,7 @@ impl FeaturePairRun {
                     sleep(PAUSE).await;
                 }
             }
-            // These act through their rivals.
+            // These features show their effect through competing jobs; see `add_rivals`.
             Feature::Unique | Feature::Replace | Feature::Priority | Feature::Order | Feature::Limits => {}
         }
         self.add_rivals(feature, "early").await;

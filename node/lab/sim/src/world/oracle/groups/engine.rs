@@ -67,11 +67,11 @@ struct HeldJob {
 pub(super) struct Results {
     /// The body of each job's result.
     stored: BTreeMap<String, String>,
-    /// The bodies of which a worker was told whether they are stored.
+    /// The result bodies whose outcome a worker was told, each with whether it was reported as stored.
     claims: Vec<(String, bool)>,
     /// The accepted answers to each delivery of a job, by its number.
     answers: BTreeMap<u64, Vec<LastAnswer>>,
-    /// The answers of which a worker was told whether they took effect.
+    /// The answers whose outcome a worker was told, each with whether it reportedly took effect.
     told: Vec<(u64, LastAnswer, bool)>,
 }
 
@@ -111,7 +111,7 @@ impl Results {
 }
 
 impl Oracle {
-    /// Notes that a worker was told whether its only answer with a receipt of a job took effect.
+    /// Notes whether a worker was told that its answer took effect. The answer must be the only one with this `receipt`.
     pub(crate) fn told_answer(&self, receipt: &str, answer: LastAnswer, took_effect: bool) {
         let delivery = receipt
             .rsplit('-')
@@ -477,7 +477,7 @@ impl Inner {
                 }
             }
             model.check_pending(world, group, stored, now_ms);
-            // While records need their dead letters, the topic of these has settings that spare it the retention.
+            // While records need their dead letters, the dead-letter topic has settings that exempt it from retention.
             let dead = key.dead_topic();
             let settings = self
                 .reference

@@ -29,7 +29,8 @@ pub(super) struct Queues {
     all: BTreeMap<String, Queue>,
     /// The topic, the offset and the id of each job of which a client was told.
     named: Vec<(String, u64, String)>,
-    /// The counts that clients were told, each with the group and the last entry that was committed before the request.
+    /// The counts that clients were told. Each item has the group, the last entry that was committed before the request, and
+    /// the counts.
     listed: Vec<(Key, u64, JobCounts)>,
 }
 
@@ -52,7 +53,8 @@ struct Records {
     live: BTreeMap<u64, Stored>,
     /// What the current entry has purged.
     purged: BTreeSet<u64>,
-    /// What a limit or a time to live may have deleted in the current entry. A limit spares these if done records went first.
+    /// The records that a limit or a time to live may have deleted in the current entry. A limit spares them if it deleted
+    /// done records first.
     at_risk: BTreeSet<u64>,
 }
 
@@ -62,7 +64,7 @@ struct Stored {
     ttl_ms: Option<u64>,
     priority: i8,
     max_deliveries: Option<u64>,
-    /// Whether any group has ended it.
+    /// Whether any group has ended the record's job.
     is_ended: bool,
 }
 
@@ -113,7 +115,7 @@ impl Queue {
         self.groups.values_mut().for_each(|jobs| jobs.begin(state));
     }
 
-    /// Notes what the settings allow with the present records. Near a limit, done records go at once.
+    /// Notes which deletions the settings allow, given the current records. Near a limit, done records are deleted at once.
     fn follow_settings(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
@@ -248,7 +250,8 @@ impl Queue {
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
-            // A record without a key from before `retention: done` can go only as the oldest.
+            // A record without a key that was stored before `retention: done` was set can be deleted only when it is the
+            // oldest.
             let can_go =
                 |at, offset| at == 0 || topic.table().is_some_and(|table| table.get(offset).is_some());
             let (_, offset) = offsets(topic)

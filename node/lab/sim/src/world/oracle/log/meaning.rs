@@ -147,7 +147,7 @@ impl Inner {
             {
                 continue;
             }
-            // Queues have accounts of their own, and no reader may see a note. But their records take Lamport times.
+            // Queues are checked separately, and no reader may see a note. But both kinds of records use up Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::concerns(&records[0])
                 || steps::concerns(&records[0])

@@ -24,7 +24,8 @@ fn slack(world: &World) -> u64 {
     }
 }
 
-/// Keeps in `since` the batch from which something is due without a break. Returns the number of batches after that one.
+/// Tracks in `since` the batch since which `is_due` has been true without a break. Returns how many batches have passed
+/// since then.
 fn delay(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
     *since = since.or(Some(batch)).filter(|_| is_due);
     since.map_or(0, |first| batch - first)
@@ -96,7 +97,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Returns whether the job must be cancelled because a job above it is over. An operator may retry a dead child later.
+    /// Returns whether the job must be cancelled because an ancestor can never run again. An operator may retry a dead child
+    /// later.
     fn is_orphan(&self, job: &Job) -> bool {
         let dooms =
             |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
@@ -140,7 +142,7 @@ impl StepOracle {
         Ok(starts)
     }
 
-    /// Follows the changes that no request names. `found` is the state of the job in its group.
+    /// Follows indirect changes of a job's state, which no request asked for. `found` is the state of the job in its group.
     fn follow_life(&mut self, world: &World, at: usize, found: Option<JobState>) -> Result<(), String> {
         let job = &self.jobs[at];
         let join = job
@@ -233,7 +235,8 @@ impl StepOracle {
         if sleeps {
             return require(!is_due || is_in_time, late, job);
         }
-        // A new order can queue a sleeper behind a running job of its key. Its group then lists it as waiting.
+        // Turning on order by key can queue a sleeping job behind a running job with the same key. The group then lists the
+        // sleeping job as waiting.
         if !is_due && self.rules.get(job.queue).is_some_and(|rules| rules.has_had_order) {
             return Ok(());
         }

@@ -19,7 +19,7 @@ use crate::{
     world::{World, oracle::Oracle},
 };
 
-/// The time for which the manual lets the result of a child wait for room, while other results make way.
+/// How long a child's result may wait for disk space according to the manual, while other results are deleted.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 impl Oracle {

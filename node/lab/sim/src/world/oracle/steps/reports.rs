@@ -1,4 +1,4 @@
-//! Compares what the clients have run and were told with the account, and tells them which jobs are left.
+//! Checks what the clients have run and were told against the oracle's account. Also tells the clients which jobs are left.
 
 use wiber_protocol::{
     job::{ChildJob, JobStatus},
@@ -78,7 +78,7 @@ impl StepOracle {
         }
     }
 
-    /// Returns `None` if the known part of the log does not decide the report.
+    /// Checks a report. Returns `None` if the oracle does not know enough of the log yet.
     fn verdict(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
         let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
         let fault = match report {

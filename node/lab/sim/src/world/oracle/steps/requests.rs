@@ -234,7 +234,7 @@ impl StepOracle {
             self.joins[at].ends = Some(Vec::new());
             return Ok((Ok(Stepped::Stored), first));
         }
-        // A needless sleep is allowed here, because the audit demands its end.
+        // A needless sleep is allowed here, because the audit checks that the job wakes again.
         if has_new || outcomes.iter().copied().any(is_stored) || answer != Ok(Stepped::Stored) {
             return Ok((Ok(Stepped::Sleeping), first));
         }

@@ -90,7 +90,7 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks whether a parent that lists the child `at` again has rightly stored it anew, or rightly not.
+    /// When a parent lists the child `at` again, checks that the child was stored anew exactly if it had to be.
     pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
         let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
         let must = child.lacks_result || matches!(child.life, Life::Cancelled | Life::Gone);
@@ -106,7 +106,8 @@ impl StepOracle {
         }
     }
 
-    /// Lets the job `new` take the place of the child `old`. It inherits the steps, unless these have gone with the old data.
+    /// Replaces the child `old` with the job `new`. `new` inherits the steps, unless they were deleted with the old job's
+    /// data.
     pub(super) fn renew(&mut self, world: &World, [old, new]: [usize; 2], state: &State) {
         world.count(Count::ChildRenewed);
         let [former, job] = self

@@ -13,7 +13,7 @@ use crate::{
     world::{World, oracle::Oracle},
 };
 
-/// A record with so many attempts may have lost others.
+/// A record with this many attempts may have dropped further attempts.
 const KEPT_ATTEMPTS: usize = 11;
 
 /// An attempt as its worker saw it.
@@ -46,7 +46,7 @@ struct Request {
     /// The last committed entry, and the number of seen attempts, when the request began.
     since: u64,
     seen: usize,
-    /// The last entry that a node may have applied at the answer.
+    /// The last entry that any node may have applied when the answer arrived.
     until: u64,
 }
 
@@ -78,7 +78,7 @@ impl Oracle {
         clients.last_tag
     }
 
-    /// Notes an answer. The oracle must have looked at the nodes since.
+    /// Notes an answer. The oracle must have read the nodes' logs since the answer arrived.
     pub(crate) fn task_told(&self, tag: u64, record: Option<JobRecord>) {
         let inner = &mut *self.0.lock();
         if let Some(mut request) = inner.tasks.clients.open.remove(&tag) {
@@ -235,7 +235,7 @@ impl Tasks {
     }
 }
 
-/// Returns whether a record has the attempts that workers saw before the request, and no answer that none of them gave.
+/// Returns whether a record has all attempts that workers saw before the request, and only answers that a worker gave.
 fn attempts_agree(
     job: &Job,
     request: &Request,
@@ -249,7 +249,7 @@ fn attempts_agree(
     };
     let has_answer = |attempt: &Attempt, seen: &SeenAttempt| {
         let error = matches!(seen.outcome, Failed | Rejected).then_some(&seen.text);
-        // Errors may go with the job's data.
+        // Errors may be deleted together with the job's data.
         let may_lack = record.text.is_none() || job.may_have_gone(request);
         attempt.outcome == Some(seen.outcome)
             && (attempt.error.as_ref() == error || (may_lack && attempt.error.is_none()))

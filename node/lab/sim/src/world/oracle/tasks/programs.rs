@@ -1,6 +1,7 @@
-//! Checks what the queue of the tasks remembers for programs: the settings of their code, and the crashes to report.
+//! Checks what the tasks' queue remembers for programs: the settings that their code has declared, and the crashes to
+//! report.
 //!
-//! Of the settings, it follows `keep_done`, which the clients vary.
+//! The only setting checked is `keep_done`, which the clients vary.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use crate::{count::Count, topic_names::TASKS, world::World};
 pub(super) struct Programs {
     keep_done_ms: Option<u64>,
     in_code_ms: Option<u64>,
-    /// For each dead letter, from when on it may be claimed. A reported one is missing.
+    /// For each dead letter, the time from which it may be claimed. A dead letter is removed once it is reported.
     letters: BTreeMap<u64, u64>,
 }
 

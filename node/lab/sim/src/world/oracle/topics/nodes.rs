@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// More than the size of a record in the log, without its body.
+/// An upper bound for the size of a record in the log, without its body.
 const RECORD_BYTES: u64 = 128;
 
 impl Inner {
@@ -73,8 +73,8 @@ impl Oracle {
         })
     }
 
-    /// Returns by how many bytes a node's log is larger than cleaning may leave it: twice the live records, a few
-    /// index segments, and the dead bytes that are not yet worth a snapshot.
+    /// Returns by how many bytes a node's log exceeds the size allowed after cleaning. That size is twice the live records,
+    /// plus a few index segments, plus the dead bytes that are not yet worth a snapshot.
     pub fn excess_bytes(&self, replica: &Replica) -> u64 {
         let log = &self.0.lock().log;
         let bytes = |topic: &Topic| {

@@ -16,7 +16,8 @@ use crate::{
 const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
 /// A cancelled handler goes on for this many extensions, which is longer than its deadline.
 const LAST_EXTENSIONS: u32 = 5;
-/// The names of the join whose children have the options of the pair, and of the join that follows its refusal.
+/// The names of two joins. The children of the first have the pair's options. The second is used if the cluster refuses the
+/// first.
 const JOIN: &str = "parts";
 const PLAIN_JOIN: &str = "plain";
 
@@ -93,7 +94,7 @@ impl FeaturePairRun {
     /// Lists children with the options of the pair, or plain children if the cluster refuses those.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD, "sibling"]);
-        // Log format 5 lets a later order trap a child that has a key.
+        // In log format 5, turning on order by key later can block a child that has a key.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
         if is_safe && run.read(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {

@@ -39,18 +39,18 @@ pub(super) struct Jobs {
     checked: u64,
     deferred_until_ms: u64,
     lanes: Lanes,
-    /// The counts from each entry on that changed them. They begin with log format 4.
+    /// The counts after each entry that changed them, by log index. Counting begins with log format 4.
     counts: BTreeMap<u64, JobCounts>,
 }
 
 #[derive(Default)]
 struct Job {
-    /// Empty if it has ended before the counts began.
+    /// The job's possible states. Empty if the job ended before counting began.
     states: States,
     key: Option<String>,
     priority: i8,
     max_deliveries: Option<u64>,
-    /// Whether the current entry has stored it. A group sorts it into its lane at the end of that entry.
+    /// Whether the current entry has stored the job. A group assigns the job to its lane at the end of that entry.
     is_new: bool,
     has_started: bool,
     attempts: u64,
@@ -59,12 +59,13 @@ struct Job {
     due_ms: u64,
     /// The number of the last delivery.
     receipt: u64,
-    /// When it was acknowledged, if it is the job of a queue in log format 5 or later.
+    /// When the job was acknowledged. Set only for the job of a queue in log format 5 or later.
     done_ms: Option<u64>,
     hold: Option<Hold>,
     /// The offset of the latest dead letter. After a redrive, it stands in for the record.
     letter: Option<u64>,
-    /// How the job ends without an acknowledgement, because its record is deleted, and whether the group may notice that late.
+    /// Set if the job's record is deleted: the states in which the job may end without an acknowledgement, and whether the
+    /// group may notice the deletion late.
     fate: Option<(States, bool)>,
 }
 
@@ -75,7 +76,7 @@ struct Hold {
     since_ms: u64,
     /// Whether the holder has had the job for a whole timeout. Before log format 5, any of its jobs counts.
     is_overdue: bool,
-    /// Whether the group has had its order since the delivery.
+    /// Whether the group has had order by key ever since the delivery.
     is_in_order: bool,
 }
 
@@ -180,7 +181,7 @@ impl Jobs {
         all.any(|(_, counts)| merged(*counts) == merged(told))
     }
 
-    /// Returns whether the job at `offset` has ended, or `None` if the group began behind it.
+    /// Returns whether the job at `offset` has ended, or `None` if the group began at a later offset.
     pub(super) fn has_ended(&self, offset: u64) -> Option<bool> {
         self.all.get(&offset).map(|job| !job.is_open())
     }

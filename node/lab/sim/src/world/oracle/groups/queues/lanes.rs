@@ -1,7 +1,7 @@
 //! Checks the limits of one group, and that its lanes take turns.
 //!
-//! The account of the jobs has doubts, so each count is a range. A limit is checked with the least that can be true. A job is
-//! expected to start only if it may with the most.
+//! The oracle does not always know a job's exact state, so each count is a range. Limits are checked against the lowest
+//! possible count. A job is expected to start only if even the highest possible count allows it.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ pub(super) struct Lanes {
     /// The number of starts before the last change of the group's rate, and of any setting of lanes.
     rate_since: usize,
     settings_since: usize,
-    /// For each job that could start at the end of the last entries while its lane ran none: the turns of the other lanes since.
+    /// For each job that has been ready to start while its lane had no running job: how many turns each other lane has had
+    /// since then.
     passed_over: BTreeMap<u64, (String, BTreeMap<String, u64>)>,
 }
 
@@ -73,8 +74,8 @@ impl Lanes {
         own
     }
 
-    /// Returns the limit that forbids a start in the lane of `key`, while the jobs with the keys `running` run. With `is_wary`,
-    /// it counts all that may count, and otherwise only what must.
+    /// Returns the limit that forbids a start in the lane of `key`. `running` has the keys of the running jobs. With
+    /// `is_wary`, uncertain cases count towards the limits, too. Otherwise only certain ones do.
     pub(super) fn obstacle(
         &self,
         group: &GroupPolicy,
@@ -139,7 +140,7 @@ impl Lanes {
         }
     }
 
-    /// Notes a delivery. If it is one `in_turn`, returns a job that has waited for more than a round of this lane.
+    /// Notes a delivery. If `in_turn` is set, returns any job that has waited for more than a round of this lane.
     pub(super) fn note_start(
         &mut self,
         group: &GroupPolicy,
@@ -168,7 +169,7 @@ impl Lanes {
         self.passed_over.retain(|offset, _| waits(*offset));
     }
 
-    /// Notes the jobs that may start while their lanes run none.
+    /// Notes the jobs that may start while their lanes have no running job.
     pub(super) fn note_starving(&mut self, jobs: &BTreeMap<u64, &str>) {
         self.keep_waiting(|offset| jobs.contains_key(&offset));
         for (offset, lane) in jobs {

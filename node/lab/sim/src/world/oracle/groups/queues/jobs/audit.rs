@@ -9,8 +9,8 @@ use super::{super::Records, CheckedEntry, GONE, Job, Jobs, OPEN, States, is_stor
 use crate::count::Count;
 
 impl Jobs {
-    /// Gives a fate to the jobs whose records the entry has purged or `lost`. A group follows the cluster's retention with a
-    /// later entry, and before log format 4 only when the job is due.
+    /// Notes how the jobs must end whose records the entry has purged or `lost`. A group notices a deletion by the cluster's
+    /// retention in a later entry, and before log format 4 only when the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -51,7 +51,7 @@ impl Jobs {
         for (&offset, job) in &mut self.all {
             match job.hold {
                 Some(hold) if group.held_by(hold.token, offset) == Some(job.receipt) => {
-                    // Jobs that began before the order may go on side by side.
+                    // Jobs that started before order by key was turned on may keep running concurrently.
                     let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
                         *key == job.key && (*is_in_order || hold.is_in_order)
                     };

@@ -75,8 +75,8 @@ impl Jobs {
         }
     }
 
-    /// Checks that the job at `offset` has not started before a higher one of its lane. Retrying jobs do not count as
-    /// overtaken, because the account does not know their backoff.
+    /// Checks that the job at `offset` has not overtaken a job of higher priority in its lane. Retrying jobs do not count as
+    /// overtaken, because the oracle does not know their backoff.
     fn check_priority(&self, world: &World, offset: u64, records: &Records) {
         let (job, parts) = (&self.all[&offset], self.settings.lanes);
         let may_be_locked = |job: &Job| self.has_had_order && job.key.is_some();
@@ -152,7 +152,7 @@ impl Jobs {
             })
     }
 
-    /// Checks that no member idles beside a job that may start, and notes the lanes that wait with nothing running.
+    /// Checks that no member is idle while a job may start, and notes the lanes that have waiting jobs but no running job.
     pub(super) fn check_lanes(
         &mut self,
         CheckedEntry { world, state }: CheckedEntry<'_>,
@@ -183,7 +183,7 @@ impl Jobs {
                 && !job.key.as_deref().is_some_and(is_locked)
         });
         let is_at_rest = state.consumers.wake_ms().is_none_or(|wake_ms| wake_ms > now_ms);
-        // Log format 4 must keep a released fault: under a limit without lanes, a deleted job can hold up the next ones.
+        // Log format 4 must preserve a released bug: under a limit without lanes, a deleted job can hold up the next ones.
         let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_lack(first - 1);
         let is_stuck_as_released = state.log_format() == 4
             && settings.lanes == 0

@@ -41,7 +41,7 @@ impl Jobs {
         }
     }
 
-    /// Notes a request whose outcome is no number of jobs.
+    /// Notes a request whose outcome is not a count of jobs.
     fn note(&mut self, step: CheckedEntry<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
         match (action, outcome) {
             (WorkAction::Define { changes, .. }, _) => {
@@ -154,7 +154,8 @@ impl Jobs {
         }
     }
 
-    /// Like [`Self::cancel`] and [`Self::settle`], returns the least and the most jobs that the request concerns.
+    /// Like [`Self::cancel`] and [`Self::settle`], returns the minimum and the maximum number of jobs that the request
+    /// affects.
     fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
         if resumes {
             self.deferred_until_ms = 0;
