@@ -29,7 +29,7 @@ pub(super) fn save_form(tape: Tape) -> AnyView {
     });
     let save = move || {
         let [from, to] = stretch.get_untracked();
-        let name = format!("recording-{}.{EXTENSION}", tape.time_ms(from));
+        let name = format!("recording-{}.{EXTENSION}", tape.time_ms(to) / 1_000);
         let failure = save_file(&name, &tape.recording().cut(from..=to)).err();
         error.set(
             failure
