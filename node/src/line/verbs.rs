@@ -19,8 +19,8 @@ pub(super) enum Request<'a> {
     CancelOwn(TopicCommand<'a>),
     /// `READ`, and the offset of its `--before`.
     ReadBefore(ReadCommand<'a>, u64),
-    /// `SUBSCRIBE` with options that [`Command`] lacks.
-    Subscribe(KeySubscribeCommand<'a>),
+    /// `SUBSCRIBE` with options that [`Command`] lacks, and whether `--deletions` is among them.
+    Subscribe(KeySubscribeCommand<'a>, bool),
     /// An invalid write is a request too, because its verb decides how the connection goes on.
     JobWrite(Result<JobWrite<'a>, PublishError>),
     Job(Box<JobRequest>),
@@ -89,8 +89,8 @@ fn read_before(line: &[u8]) -> Parsed<Request<'_>> {
 }
 
 fn subscribe(line: &[u8]) -> Parsed<Request<'_>> {
-    let command = KeySubscribeCommand::parse(line)?;
-    Some(Ok(Request::Subscribe(command)))
+    let (command, deletions) = KeySubscribeCommand::parse_with_deletions(line)?;
+    Some(Ok(Request::Subscribe(command, deletions)))
 }
 
 fn cancel(line: &[u8]) -> Parsed<Request<'_>> {

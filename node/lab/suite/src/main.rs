@@ -193,7 +193,7 @@ fn measure_session(
     } else {
         [&[]; 3]
     };
-    let mut cluster = Cluster::start(Arc::clone(home), Arc::clone(guard), options, &[], "")?;
+    let mut cluster = Cluster::start(home, Arc::clone(guard), options, false, "")?;
     // The clocks row measures how long the clocks take to agree, so it starts without waiting for the cluster.
     if !has_false_clocks {
         cluster.await_settled()?;
