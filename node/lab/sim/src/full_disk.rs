@@ -118,13 +118,21 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
 
 /// Checks that a leader that cannot save a new term does not claim to lead beside its successor.
 pub async fn check_former_leader(cluster: &Cluster) {
-    let leaders = || {
-        let leads = |host: &&Arc<Host>| {
-            host.leads() || host.status().is_some_and(|status| status.role == Role::Leader)
+    let is_settled = || {
+        let claims = |host: &Arc<Host>| {
+            host.status()
+                .filter(|status| host.leads() || status.role == Role::Leader)
         };
-        cluster.hosts.iter().filter(leads).count()
+        let mut leaders: Vec<_> = cluster.hosts.iter().filter_map(claims).collect();
+        leaders.sort_by_key(|status| status.term);
+        let [_, .., newest] = &leaders[..] else {
+            return true;
+        };
+        // A successor with a full disk may commit nothing. Then both report that no majority answers them.
+        let mut terms = newest.terms.iter();
+        !terms.any(|run| run.term == newest.term && run.first_index <= newest.commit_index)
     };
-    if timeout(BOUND, until(|| leaders() <= 1)).await.is_err() {
+    if timeout(BOUND, until(is_settled)).await.is_err() {
         cluster
             .world
             .fail("a node with a full disk still claims to lead beside its successor".to_owned());

@@ -226,8 +226,10 @@ impl Tasks {
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault));
         fault.or_else(|| {
-            // A released result can outlive the rest of its record.
-            let is_remnant = record.serial.is_none() && job.may_have_gone(request);
+            // A released result can outlive the rest of its record. A cancelled job can lose its card to a limit
+            // while its handler still runs, and then gets an empty card when the handler stops.
+            let has_empty_card = end == Some(JobStatus::Cancelled) && record.attempts.is_empty();
+            let is_remnant = (record.serial.is_none() || has_empty_card) && job.may_have_gone(request);
             let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;
             (has_attempts && !attempts_agree(job, request, record, earlier.collect(), &seen))
                 .then_some("its workers saw other attempts")
