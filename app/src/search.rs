@@ -75,7 +75,7 @@ fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
 #[derive(Clone, Copy)]
 struct Search {
     first: Loaded<JobSearch>,
-    /// All steps so far.
+    /// The combined results of all search requests so far.
     found: Memo<Option<JobSearch>>,
     /// The search goes on while it has fewer jobs than this.
     wanted: RwSignal<usize>,

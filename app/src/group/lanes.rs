@@ -50,9 +50,9 @@ const MAX_LINES: usize = 4;
 
 /// The start and the end of the figure, in Unix milliseconds.
 #[derive(Clone, Copy)]
-struct Window(i64, i64);
+struct TimeRange(i64, i64);
 
-impl Window {
+impl TimeRange {
     fn of(runs: &[LaneRun], now_ms: i64) -> Self {
         let end = runs
             .iter()
@@ -114,7 +114,7 @@ fn why(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
 
 /// Returns the lanes with the largest shares and backlogs. They are sorted by name, so that the rows keep their places.
 fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Row> {
-    let window = Window::of(&list.runs, now_ms);
+    let window = TimeRange::of(&list.runs, now_ms);
     let runs_of = |name: &str| {
         list.runs
             .iter()
@@ -194,7 +194,7 @@ pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
     let rows: Memo<Vec<Row>> = memo(move || list.read(|list| rows(group, list, now_ms(), may_operate)));
     let hint = memo(move || {
         list.read(|list| {
-            let Window(start, end) = Window::of(&list.runs, now_ms());
+            let TimeRange(start, end) = Window::of(&list.runs, now_ms());
             let ago = text_if(
                 now_ms() - end >= 3_000,
                 format!(", until {} ago", roughly((now_ms() - end).unsigned_abs())),

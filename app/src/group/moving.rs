@@ -44,6 +44,7 @@ fn consequence_of_time(live: Live, ms: i64) -> String {
     )
 }
 
+/// Returns the time that is typed instead of an offset, in Unix milliseconds.
 fn typed_time(live: Live, typed: &str) -> Option<i64> {
     Zone(live.utc_offset_min()).parse(typed.trim(), untrack(|| live.now_ms()))
 }

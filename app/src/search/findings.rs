@@ -75,7 +75,7 @@ fn is_inside(found: &FoundJob) -> bool {
 }
 
 /// Counts the plain matches, and those inside longer numbers or generated ids.
-fn counts(found: &JobSearch) -> (usize, usize) {
+fn count_matches(found: &JobSearch) -> (usize, usize) {
     let inside = jobs(found).filter(|job| is_inside(job)).count();
     (jobs(found).count() - inside, inside)
 }
@@ -83,13 +83,13 @@ fn counts(found: &JobSearch) -> (usize, usize) {
 /// Returns a weighted count of the matches. Matches inside longer numbers count little, so that the search continues past
 /// them.
 pub(super) fn weight(found: &JobSearch) -> usize {
-    let (plain, inside) = counts(found);
+    let (plain, inside) = count_matches(found);
     plain + inside / 40
 }
 
 /// Introduces the table of the matches inside longer numbers or generated ids.
 pub(super) fn inside_note(found: &JobSearch) -> String {
-    let (_, inside) = counts(found);
+    let (_, inside) = count_matches(found);
     let cut = text_if(
         inside > LISTED_INSIDE,
         format!(" These are the newest {LISTED_INSIDE}."),
@@ -110,7 +110,7 @@ pub(super) fn headline(sought: &str, found: Option<&JobSearch>) -> String {
         None => format!("Searching for {quoted}"),
         Some(found) => {
             let so_far = text_if(found.next.is_some() || found.unsearched_count > 0, " so far");
-            match counts(found) {
+            match count_matches(found) {
                 (0, 1..) => format!("Only longer numbers or ids match {quoted}{so_far}"),
                 (0, 0) => format!("No job matches {quoted}{so_far}"),
                 (count, _) => format!(
@@ -174,7 +174,7 @@ pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
         .filter(|word| (word.len() > 1 || word.parse::<u8>().is_ok()) && *word != sought)
         .partition(|word| word.starts_with(|letter: char| letter.is_ascii_digit()));
     others.extend(plain);
-    if others.is_empty() || counts(found).0 > 0 {
+    if others.is_empty() || count_matches(found).0 > 0 {
         return Markup::default();
     }
     let links = others.iter().enumerate().map(|(at, word)| {

@@ -128,7 +128,7 @@ async fn majority(stage: &mut Stage, is_broken: bool) -> Result<()> {
     ))?;
 
     if is_broken {
-        let ending = "order-2 is lost: the client got an OK for it, but a read returns only order-1.";
+        let ending = "order-2 is lost despite its OK: a read returns only order-1, and the new leader's log has no place for the old copy.";
         return stage.end(new, Some(Missing("order-2")), ending).await;
     }
     stage.store(new, "order-2").await?;
@@ -243,7 +243,7 @@ async fn vote(stage: &mut Stage, is_broken: bool) -> Result<()> {
     stage.say(format!(
         "{old} fails and {new} is back, and as the leader of the later term it overwrites order-2 on {voter}."
     ))?;
-    let ending = "order-2 is lost: the client got an OK for it, but a read returns only order-1.";
+    let ending = "order-2 is lost despite its OK: a read returns only order-1, and the new leader's log has no place for the old copy.";
     stage.end(new, Some(Missing("order-2")), ending).await
 }
 

@@ -16,7 +16,7 @@ settings! {
         /// After this many attempts, a record becomes a dead letter. The default is 5.
         max_deliveries: u64 = 5 => {
             tag: 1, option: "max-deliveries", kind: Kind::Number(Unit::Count, MAX_DELIVERIES), needs_manage: false,
-            help: "A job is dead after this many attempts [default: unchanged; if new, 10 in a queue and else 5]",
+            help: "A job is dead after this many attempts [default: unchanged; 10 for a new queue, 5 for a new group]",
             error: "the maximum of deliveries is 1 to 1000000",
         },
         /// Up to 32 delays after the first and further nacks. The last one repeats.
@@ -32,7 +32,7 @@ settings! {
         },
         on_exhausted: OnExhausted = OnExhausted::DeadLetter => {
             tag: 4, option: "on-exhausted", kind: Kind::Choice(&["dead_letter", "hold"]),
-            help: "With `hold`, a dead job parks its key until it is retried or dropped",
+            help: "With `hold`, a dead job parks its key until it is retried or cancelled",
             error: "on_exhausted is dead_letter or hold",
         },
         /// Only the records whose keys match this pattern are delivered. `>` stands for all records, and is shown as `null`.
@@ -57,7 +57,7 @@ settings! {
         /// A paused group delivers nothing. Its running jobs end as usual.
         paused: bool = false, since 4 => {
             tag: 8, option: "paused", kind: Kind::Flag,
-            help: "Deliver nothing; running jobs end as usual",
+            help: "Start no job; running jobs end as usual",
         },
         /// The number of leading dot-separated parts of a job's key that form its lane. Lanes share the workers. The default
         /// is 0.

@@ -25,7 +25,7 @@ settings! {
         /// A paused lane delivers nothing. Its running jobs end as usual.
         paused: bool = false => {
             tag: 3, option: "paused", kind: Kind::Flag,
-            help: "Deliver no job of the lane; running ones end as usual",
+            help: "Start no job of the lane; running ones end as usual",
         },
     }
 

@@ -125,7 +125,7 @@ async fn receive(
 }
 
 async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> io::Result<(Kind, u64, usize, Vec<u8>)> {
-    let kind = Kind::of(input.read_u8().await?).ok_or(io::ErrorKind::InvalidData)?;
+    let kind = Kind::from_byte(input.read_u8().await?).ok_or(io::ErrorKind::InvalidData)?;
     let (id, number) = (input.read_u64().await?, input.read_u32().await? as usize);
     if number > MAX_DATA_BYTES {
         return Err(io::ErrorKind::InvalidData.into());

@@ -35,7 +35,7 @@ struct Fetched {
 
 /// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version too old
 /// for this request, or has no intact snapshot.
-async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
+async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
     let link = links.to(member);
     let target = link
         .connected()?
@@ -78,7 +78,10 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
                 copy.checkpoint.cut_entry.max(Some(copy.last.index)) <= replica.log.log().flushed_index();
             is_own || (is_flushed && Some(copy.last) <= replica.state.read().upkeep.cut)
         };
-        let Some(copy) = fetch(&replica.links, &member, replica.timings).await.filter(fits) else {
+        let Some(copy) = fetch_snapshot(&replica.links, &member, replica.timings)
+            .await
+            .filter(fits)
+        else {
             continue;
         };
         let index = replica.index.clone();
@@ -105,7 +108,7 @@ impl StartupRepair<'_> {
         let (purged, mut pause) = (opened.1.purged.map(|(_, index)| index), FIRST_PAUSE);
         loop {
             for member in &self.others {
-                let found = fetch(self.links, member, self.timings).await;
+                let found = fetch_snapshot(self.links, member, self.timings).await;
                 let Some(Fetched {
                     last,
                     checkpoint,
