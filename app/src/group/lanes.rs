@@ -194,7 +194,7 @@ pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
     let rows: Memo<Vec<Row>> = memo(move || list.read(|list| rows(group, list, now_ms(), may_operate)));
     let hint = memo(move || {
         list.read(|list| {
-            let TimeRange(start, end) = Window::of(&list.runs, now_ms());
+            let TimeRange(start, end) = TimeRange::of(&list.runs, now_ms());
             let ago = text_if(
                 now_ms() - end >= 3_000,
                 format!(", until {} ago", roughly((now_ms() - end).unsigned_abs())),
