@@ -136,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    pub fn parse(query: &str) -> Address {
+    fn parse(query: &str) -> Address {
         let parameters: HashMap<String, String> = serde_urlencoded::from_str(query).unwrap();
         Address::parse(&|name| parameters.get(name).cloned())
     }
