@@ -22,7 +22,7 @@ export default defineConfig({
   // Each worker runs three nodes, a gateway and a browser.
   workers: Math.max(1, Math.floor(availableParallelism() / 4)),
   retries: 0,
-  // These limits only end a test that hangs. A test of a promised time names that time itself.
+  // These timeouts only end a test that hangs. A test that checks a time limit sets that limit itself.
   timeout: 120_000,
   expect: { timeout: 15_000 },
   reporter: [['list'], ['html', { open: 'never' }]],

@@ -56,7 +56,7 @@ def passes(test: Test, size: float = 0) -> bool:
     return True
 
 
-# The others would starve the leader's heartbeats.
+# Run these tests alone, because parallel tests would take the processor time that the leader needs for its heartbeats.
 alone = passes(large.the_largest_messages_go_every_way_without_an_election, options.trials)
 if options.trials:
     alone &= passes(queues.a_large_queue_comes_back_beside_traffic, 300_000)

@@ -33,7 +33,7 @@ def every_request_is_retried_at_a_virtual_host(lab: Lab, _: float) -> None:
 
 
 class OtherS3(S3):
-    """Knows only version 1 of listings, has another namespace, and lists a folder."""
+    """An S3 server that supports only version 1 of listings, uses another XML namespace, and also lists a folder."""
 
     def listing(self, query: dict[str, str]) -> str:
         files = self.files | {query["prefix"]: b""}
@@ -76,7 +76,7 @@ def a_locked_file_holds_up_nothing(lab: Lab, _: float) -> None:
     lost: list[str] = []
     s3.rule = lose_an_answer
     until("the deletion of a failed upload", lambda: cluster.ok("pub", "journal", "x") and set(lost) - set(s3.files))
-    # With the usual --keep, no file expires during the restore.
+    # Restart the backup with the default --keep, so that no file expires during the restore.
     follower.kill()
     follow(cluster, PLACE)
     await_restorable(cluster, PLACE)

@@ -83,7 +83,7 @@ def a_writer_finds_changed_bytes_and_a_cut_end(lab: Lab, _: float) -> None:
         return pieces(place)[-1]
 
     def rot(path: Path) -> None:
-        """Changes neither the size nor the time."""
+        """Corrupts a file without changing its size or its modification time."""
         about, copy = path.stat(), lab.folder / "copy"
         copy.write_bytes(changed(path.read_bytes()))
         os.utime(copy, ns=(about.st_atime_ns, about.st_mtime_ns))
@@ -163,7 +163,7 @@ def the_old_writer_stays_after_a_restore(lab: Lab, _: float) -> None:
         return {path: path.read_bytes() for path in place.rglob("*") if path.is_file()}
 
     before = files()
-    # Nothing may happen, so there is no condition to wait for.
+    # The test checks that nothing happens, so sleep instead of waiting for a condition.
     time.sleep(5)
     assert follower.running.poll() is None and files() == before and age_ms(cluster) == MISSING_MS
     old = place.rename(lab.folder / "old")
@@ -210,7 +210,7 @@ def a_bucket_without_a_base_is_reported_and_mended(lab: Lab, _: float) -> None:
     for number in range(1, 5):
         cluster.ok("pub", "journal", number)
         until("a piece", lambda: len(s3.keys("/log/")) >= number)  # noqa: B023
-    # This piece is not on the first page.
+    # Delete a log piece that is not on the first page of the bucket's listing.
     del s3.files[s3.keys("/log/")[2]]
     until("another base", lambda: bases(follower) == 3, 180)
     await_restorable(cluster, PLACE)

@@ -33,7 +33,8 @@ async def flood(cluster: Cluster) -> None:
 
 
 def the_largest_messages_go_every_way_without_an_election(lab: Lab, is_strict: float) -> None:
-    # A shared machine can stall for longer than the timeouts of `lan`, so only the trials use those.
+    # Use the short timeouts of `lan` only in strict trials, because a shared machine can stall for longer than they
+    # allow.
     network = "lan" if is_strict else "wan"
     cluster = Cluster(lab, 3, f"network: {network}\nlimits: {{ max_message: 8MiB }}\n").start()
     term = cluster.status(0)["term"]

@@ -15,7 +15,7 @@ from servers import HOST, Lab
 
 
 class Proxy(ThreadingTCPServer):
-    """Demands a login, and leads every connection to one port of this machine."""
+    """A proxy that demands a login, and forwards every connection to one port of this machine."""
 
     daemon_threads = True
 
@@ -30,7 +30,7 @@ class Handler(BaseRequestHandler):
     server: Proxy
 
     def handle(self) -> None:
-        # Tests kill the clients.
+        # Ignore broken connections, because tests kill the clients.
         with suppress(ConnectionError):
             near, head = self.request, self.request.recv(65536)
             if base64.b64encode(b"ada:se@cret") not in head:

@@ -14,7 +14,9 @@ PAGE = 1000
 
 
 def a_queue_comes_back_from_a_bucket(lab: Lab, _: float) -> None:
-    """Some jobs are in the base, and the others in pieces. A tenth of the restore's requests is throttled."""
+    """Some jobs are in the base backup, and the rest in later log pieces. S3 throttles a tenth of the restore's
+    requests.
+    """
     cluster, s3, ran = Cluster(lab, 1).start(), S3(lab, real=True), lab.folder / "ran"
 
     def state(job: str) -> str:

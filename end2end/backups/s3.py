@@ -31,7 +31,7 @@ class Request:
 
 
 class S3(ThreadingHTTPServer):
-    """Becomes the endpoint of the lab's commands. Like a bucket with Object Lock, it demands checksums."""
+    """The S3 endpoint that the test's commands use. Like a bucket with Object Lock, it demands checksums."""
 
     request_queue_size = 128
 
@@ -100,7 +100,7 @@ class Handler(BaseHTTPRequestHandler):
     server: S3
 
     def handle(self) -> None:
-        # Tests kill the clients.
+        # Ignore broken connections, because tests kill the clients.
         with suppress(ConnectionError, ssl.SSLEOFError):
             super().handle()
 

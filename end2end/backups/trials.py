@@ -26,7 +26,8 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
     follow(cluster, PLACE, "--keep", f"{KEEP_S}s")
     time.sleep(KEEP_S)
     for turn in range(int(restores)):
-        # The oldest moment must stay kept while it is read.
+        # Every second restore picks almost the oldest kept time. Its files must not expire while the restore reads
+        # them.
         at = time.time() - (KEEP_S - 5 if turn % 2 else random.uniform(10, KEEP_S - 5))
         journal, _ = restored(lab, PLACE, "--at", datetime.fromtimestamp(at, UTC).isoformat())
         least = sum(confirmed < at - CLOCK_S for _, confirmed in writer.times)
@@ -103,7 +104,7 @@ def peak_mb(process: Process) -> float:
 
 
 def a_large_backup_needs_little_memory(lab: Lab, gigabytes: float) -> None:
-    """A tenth of the size is published on top while the base is taken, so the restore also reads pieces."""
+    """A further tenth of the size is published during the base backup, so that the restore also reads log pieces."""
     place = PLACE if lab.minio and lab.start_minio() else lab.folder / "backup"
     megabytes = int(gigabytes * 1000)
     cluster, target = Cluster(lab, 1).start(), Cluster(lab, 1)

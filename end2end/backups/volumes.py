@@ -66,7 +66,7 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
         assert conversations(1, 2, 0) == before and not (volumes[1] / "n0").exists()
         wipe(0, 1)
 
-    # The image has a cluster.yaml of its own, with other names.
+    # Restore with a cluster.yaml that has other node names, as the one in the container image has.
     (other := lab.folder / "other.yaml").write_text(cluster.config.read_text().replace('"n0"', '"other"'))
     lab.ok("restore", file, "--config", other, "--data-root", volumes[2])
     assert start(2).wait(60) == 2 and "--id n2" in log.read_text()

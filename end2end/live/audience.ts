@@ -5,7 +5,10 @@ import type { Dialogue, Server } from './contenders.ts';
 import { range, type Rig } from './rig.ts';
 
 const OPENING_AT_ONCE = 100;
-/** Linux has 28,000 ports for the connections from one address, and searches long for a free one when most are taken. */
+/**
+ * Limits the sockets per source address. Linux has 28,000 ports for each address, and is slow to find a free port
+ * when most are taken.
+ */
 const SOCKETS_PER_ADDRESS = 5_000;
 
 /** Returns a message of 100 bytes whose number a reader finds without parsing the frame. */

@@ -10,7 +10,7 @@ export interface Dialogue {
   /** `received` is the number of messages that the reader has. */
   url(received: number): string;
   greeting?(received: number): string;
-  /** Takes a frame that has no message. Returns whether it confirms the subscription. */
+  /** Handles a frame that contains no message. Returns whether the frame confirms the subscription. */
   hear(frame: string, send: (text: string) => void): boolean;
 }
 
@@ -45,7 +45,7 @@ export const records: Contender = {
             const frame = JSON.parse(text) as { event: string; next_offset: number; cluster?: string; log_index: number };
             if (frame.event !== 'connected') return false;
             first ||= frame.next_offset;
-            // Version 0.3 names no cluster.
+            // A gateway of version 0.3 sends no cluster id.
             if (frame.cluster) origin = `&cluster=${frame.cluster}&log_index=${frame.log_index}`;
             return true;
           },
@@ -73,7 +73,8 @@ export const appPort: Contender = {
           },
           hear(text, send) {
             if (text === '{}') send('{}');
-            // Like an SDK, the reader subscribes again when its channel gets its first record, and so its epoch.
+            // Subscribe again, as an SDK does. The server asks for this when a channel gets its first record, which
+            // sets the channel's epoch.
             if (text.includes('"code":2500')) {
               start = undefined;
               send(JSON.stringify({ id: 3, subscribe: { channel, recover: true } }));
@@ -114,7 +115,7 @@ export const socketIo: Contender = {
 
 export const nats: Contender = {
   name: 'nats-server',
-  // Its pings are two minutes apart, and are left out.
+  // Measure only briefly and without pings, because nats-server pings only every two minutes.
   idleSeconds: 5,
   async start(rig) {
     const { nats: port, gateway: socketPort, proxy: monitor } = rig.cluster.ports;

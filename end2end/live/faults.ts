@@ -8,7 +8,10 @@ import { call, eventually, range, retried, type Rig } from './rig.ts';
 export const ROUNDS = range(Number(process.env.WIBER_ROUNDS ?? 1));
 
 export class Faults {
-  /** `count` returns the number of stored messages. Each fault lasts for `step` of them, and so does the pause after it. */
+  /**
+   * `count` returns the number of stored messages. Each fault lasts until `step` more are stored, and so does the
+   * pause after it.
+   */
   constructor(readonly rig: Rig, readonly count: () => number, readonly step: number) {}
 
   async progress(): Promise<void> {
@@ -63,7 +66,7 @@ export class Balancer {
     return this;
   }
 
-  /** Cuts a random share of the users' links, with whatever is under way. */
+  /** Cuts a random share of the users' connections, and drops the data in flight. */
   cut(share: number): void {
     for (const link of this.#links) if (Math.random() < share) link.destroy();
   }

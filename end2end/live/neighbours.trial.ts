@@ -11,7 +11,10 @@ const PAIRS = 40;
 const TURNS = 5;
 const TURN_MS = 2_500;
 
-/** Connects the well-behaved users. The result lets them talk for a turn, and returns the 99th percentile from a send to its reader. */
+/**
+ * Connects the well-behaved users. The returned function lets them exchange messages for one round, and returns the
+ * 99th percentile of the delivery latency.
+ */
 async function others(rig: Rig): Promise<() => Promise<number>> {
   const [{ appPort }] = rig.gateways;
   let [times, sent] = [[] as number[], 0];
@@ -35,7 +38,10 @@ async function others(rig: Rig): Promise<() => Promise<number>> {
   };
 }
 
-/** Alternates turns without and with a disturbance, and compares their medians. `disturb` returns the function that ends it. */
+/**
+ * Alternates rounds without and with a disturbance, and compares their medians. `disturb` returns a function that
+ * ends the disturbance.
+ */
 async function compare(rig: Rig, disturb: (turn: number) => Promise<() => unknown>): Promise<void> {
   const talk = await others(rig);
   const [calm, disturbed] = [[] as number[], [] as number[]];
@@ -67,7 +73,8 @@ test('a user who never reads does not double the 99th percentile of the others',
   const topic = conversation('reader0', 'archive');
   for (const _ of range(20)) await rig.store(range(50).map(() => ({ topic, text: 'x'.repeat(20_000) })));
   await compare(rig, async () => {
-    // These are further devices of a measured reader, so they share a conversation with it. Each also asks for the 20 MB.
+    // Connect ten more devices of a measured reader, which share that reader's conversation. Each device also requests
+    // the 20 MB archive.
     const devices = range(10).map(() => new User(rig, 'reader0', rig.gateways[0].appPort));
     for (const device of devices) {
       let isPaused = false;

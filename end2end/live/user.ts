@@ -39,7 +39,7 @@ export class User {
   /** Subscribes. The test fails if a later recovery does not succeed, or the server ends the subscription. */
   async follow(channel: string, take: (publication: PublicationContext) => void): Promise<Subscription> {
     const subscription = this.client.newSubscription(channel, { maxResubscribeDelay: 1_000 }).on('publication', take);
-    // The SDK catches what its listeners throw.
+    // Fail through an unhandled rejection, because the SDK catches exceptions that its listeners throw.
     const fail = (reason: string) => void Promise.reject(new Error(`${this.name} in ${channel}: ${reason}`));
     subscription.on('subscribed', ({ wasRecovering, recovered }) => wasRecovering && !recovered && fail('not recovered'));
     subscription.on('unsubscribed', ({ reason }) => fail(reason));

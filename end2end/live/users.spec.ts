@@ -50,7 +50,7 @@ test('200 users get each of their messages once and in order through kills and c
       const id = `${channel}-${sent.length}`;
       const { offset, duplicate } = await user.call<{ offset: number; duplicate: boolean }>('send', { channel, id, data: { id } });
       sent.push(`${offset} ${user.name} ${id}`);
-      // Cuts by the clock would leave a slow machine no time to connect again.
+      // Cut connections by message count. A timer would leave a slow machine no time to connect again.
       if (++stored % 25 === 0) balancer.cut(0.02);
       if (duplicate) repeated++;
     } while (isTalking);
@@ -74,7 +74,8 @@ test('200 users get each of their messages once and in order through kills and c
     await eventually(`${user.name} has all of ${channel}`, () => received.length >= all.length);
     const { offset, read, unread } = (await listed(seat))!;
     expect({ received, offset, unread }, `${user.name} in ${channel}`).toEqual({ received: all, offset: all.length, unread: all.length - read });
-    // A send moves the marker, unless a fault comes between the two.
+    // A send also moves the sender's read marker, but a fault can prevent that. So the marker may be behind the last
+    // send.
     const lastSent = Number.parseInt(sent.at(-1)!);
     expect(read).toBeLessThanOrEqual(lastSent);
     await user.call('read', { channel, offset: lastSent });
@@ -105,7 +106,7 @@ test('a user who has missed 100,000 messages gets them all, in bounded memory', 
   rig.defer(() => clearInterval(sampling));
   ada.client.connect();
   await eventually('the recovery has begun', () => received.length > 1_000);
-  // A gateway that read ahead of its user would grow now.
+  // Stop reading. If the gateway kept reading ahead of this user, its memory would grow now.
   ada.socket.pause();
   await delay(3_000);
   ada.socket.terminate();

@@ -1,4 +1,4 @@
-"""Does with config/kubernetes.yaml and config/compose.yaml what their supervisors would do."""
+"""Runs config/kubernetes.yaml and config/compose.yaml by imitating Kubernetes and Docker Compose."""
 
 import subprocess
 from functools import partial
@@ -105,7 +105,7 @@ def kubernetes(network: Network) -> None:
     restorer, command = side_pod(network, job, "10.7.0.31", text)
     volume = Path(place).parent.relative_to("/")
     run("mount", "--bind", writer.root / volume, restorer.root / volume)
-    # Nothing tells the command whose volume this is.
+    # Mount a node's volume without telling the restore command which node it belongs to.
     run("mount", "--bind", pods[2].data, restorer.data)
     run(*restorer.command(*command))
     for pod in pods:

@@ -1,4 +1,4 @@
-"""The chores of a year, as the manual describes them, while a publisher and a subscriber run."""
+"""Runs a year's maintenance tasks, as the manual describes them, while a publisher and a subscriber run."""
 
 import json
 import os

@@ -47,14 +47,14 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   await queue(request, 'imports', 50, { paused: true });
   await expect(await request.patch('/api/topics/imports', { data: { max_records: 10 } })).toBeOK();
   const slow = await queue(request, 'sms', 200, { rate: { count: 1, per_ms: 2_000 } });
-  // The headline has a job's error only between its attempts, so the last backoff outlasts the test.
+  // Make the last backoff outlast the test, because the headline shows a job's error only between its attempts.
   const poisoned = await queue(request, 'invoices', 20, { backoff_ms: [300, 300, 300, 600_000], max_deliveries: 1_000 });
   await queue(request, 'reports', 5, { ack_timeout_ms: 2_000, max_deliveries: 1_000, backoff_ms: [0] });
   const hung = net.connect({ port: cluster.port(leader), host: '127.0.0.1' }).unref().resume();
   hung.write('SUBSCRIBE reports --group workers --max-in-flight 1\n');
   const attention = async (): Promise<{ text: string }[]> => (await (await request.get('/api/attention')).json()).items;
   const troubles = async () => (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
-  // A rate holds jobs back only while it is used up, so a pull always waits for the next job.
+  // Keep a pull waiting at all times, because a rate limit counts as holding jobs back only while it is used up.
   let isWorking = true;
   const work = async ({ pull, call }: typeof slow, badOffset?: number) => {
     while (isWorking) {
@@ -156,7 +156,8 @@ test('in log format 4, errors are counted by kind, and handled by job, kind and 
   expect((await (await request.get('/api/topics/charges/records?from=151')).json()).records).toMatchObject([{ text: 'mended', key: 'user-11' }]);
   await dashboard.press('retry job 12');
   await expect(counts(page)).toHaveText(['12', '0', '20', '118', '0', '1', '0']);
-  // The table of errors is loaded apart from the counts, and the question takes its number from there.
+  // Wait for the table of errors, which loads separately from the counts. The confirmation prompt takes its number from
+  // that table.
   await expect(kinds.getByRole('link', { name: '13 dead' })).toBeVisible();
 
   await dashboard.press('drop all with “<b>card declined</b>”');

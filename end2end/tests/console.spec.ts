@@ -8,7 +8,7 @@ import { expectGoodLooks } from '../fixtures/looks.ts';
 import { startWithNats } from '../fixtures/nats.ts';
 import { expect as expectSoon, test } from '../fixtures/test.ts';
 
-// These pages ask again every two to five seconds.
+// Use a longer timeout, because these pages poll only every two to five seconds.
 const expect = expectSoon.configure({ timeout: 15_000 });
 const WIBER = join(BINARIES, 'wiber');
 

@@ -1,4 +1,4 @@
-// The way of one message and the replay of an election, from the events of real nodes.
+// The trace of one message and the replay of an election, from the events of real nodes.
 import { leaderOf, status } from '../fixtures/admin.ts';
 import { ask } from '../fixtures/line.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
@@ -34,7 +34,7 @@ test('a message is followed from publish to delivery, and missing steps are name
   await expect.poll(async () => (await traced('topic=lunch&offset=5')).way.explanation).toContain(`nobody waited for ${far}`);
   expect(await (await page.request.get('/timeline/message')).text()).toContain(`<em>${far}’s disk: not recorded</em>`);
 
-  // More publishes than a node follows: some still have every step.
+  // Publish more messages than a node can trace. Some of them must still have a complete trace.
   for (let n = 0; n < 100; n++) await Promise.all([1, 2, 3, 4].map(() => publish('load', 'busy')));
   const newestComplete = async () => (await publish('load', 'busy').then(() => traced(''))).message?.place.offset ?? 0;
   await expect.poll(newestComplete).toBeGreaterThan(400);

@@ -5,7 +5,8 @@ import type { APIRequestContext } from '@playwright/test';
 import { expectGoodLooks } from '../fixtures/looks.ts';
 import { expect as expectSoon, test } from '../fixtures/test.ts';
 
-// A busy node judges its groups as rarely as every 15 s, and these pages ask again every one to three seconds.
+// Use a longer timeout: a busy node checks its groups as rarely as every 15 s, and these pages poll every one to three
+// seconds.
 const expect = expectSoon.configure({ timeout: 20_000 });
 
 /** Joins a group on a raw socket. The member acknowledges nothing by itself. */

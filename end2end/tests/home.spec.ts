@@ -128,7 +128,7 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
     await expect(page).toHaveURL(`/?tour=${place + 1}`);
     if (place === 2) {
       await expectGoodLooks(page, 'cluster-tour');
-      // The rest is done on a phone, and this scene by hand.
+      // Continue the tour at a phone's width. In this scene, click the target instead of "Do it for me".
       await page.setViewportSize({ width: 360, height: 740 });
       await page.locator('[data-tour-target]').click();
     } else {
@@ -141,7 +141,8 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
 
-  // A restarted node may ask first. Its story has no wait. The story is complete once the restarted nodes' events have arrived.
+  // A restarted node may be the first to ask for votes, and then the election replay has no "silence" step. Retry until
+  // the events of the restarted nodes have arrived.
   await expect(async () => {
     const { steps } = await newestElection(page.request);
     expect(steps.map(({ label }) => label)).not.toContain('silence');

@@ -6,7 +6,7 @@ import { expectGoodLooks } from '../fixtures/looks.ts';
 import { Publisher } from '../fixtures/publisher.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-// A snapshot of 10,000 lines would block the page whose frames a test measures.
+// Turn tracing off, because a snapshot of 10,000 lines would block the page while a test measures its frames.
 test.use({ trace: 'off' });
 
 test.use({ gatewayOptions: ['--allow-faults'] });

@@ -159,7 +159,7 @@ test('the page follows a job through a failure, its children and a signal', asyn
 
   await test.step('the search goes on by itself, can be stopped, and shows the match', async () => {
     let steps = 0;
-    // So few jobs take a single step, so empty steps stand in for a long search.
+    // A real search of so few jobs ends after one step. Simulate a long search with empty responses.
     await page.route('**/api/jobs?*find=slow*', (route) =>
       route.fulfill({ json: { exact: [], jobs: [], next: 'n', looked: ++steps, stored: 1e6, back_to_ms: 0, queues: 3, unsearched_count: 0, unsearched: [] } }),
     );

@@ -5,7 +5,7 @@ import { startWithNats } from '../fixtures/nats.ts';
 import { expect, test } from '../fixtures/test.ts';
 
 test('a stream shows how far its consumers are, by their filters', async ({ cluster, dashboard, page, expectedConsole }) => {
-  // The list of jobs can be the first to learn that its consumer is deleted.
+  // Allow a 404: the page may request the jobs before it learns that the consumer is deleted.
   expectedConsole.push(/status of 404/);
   const { ask } = await startWithNats(cluster);
   await ask([['$JS.API.STREAM.CREATE.ORDERS', '{"name":"ORDERS","subjects":["orders.>"]}']]);
@@ -43,7 +43,7 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
 });
 
 test('a consumer is moved and deleted like a group, and says what it gave up on', async ({ cluster, dashboard, page, expectedConsole }) => {
-  // The list of jobs can be the first to learn that its consumer is deleted.
+  // Allow a 404: the page may request the jobs before it learns that the consumer is deleted.
   expectedConsole.push(/status of 404/);
   const { ask, addStream } = await startWithNats(cluster);
   await addStream('JOBS', { retention: 'workqueue' });

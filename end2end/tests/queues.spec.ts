@@ -109,7 +109,7 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await page.keyboard.press('Enter');
     await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
-    // The page allows a second for the age of its figures.
+    // Wait over a second before adding a job, because the page allows for its figures being up to a second old.
     const now = async () => ((await (await request.get('/api/cluster')).json()) as { at_ms: number }).at_ms;
     const asked = Date.now();
     await expect.poll(now).toBeGreaterThan(asked + 1_100);

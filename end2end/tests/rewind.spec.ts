@@ -20,7 +20,7 @@ function watchViews(page: Page) {
       ];
       views.push(view.join('\n').replace(/ /g, ''));
     };
-    // A timer runs after all updates of a frame.
+    // Use a timer, so that `look` runs after all updates of a frame.
     const observer = new MutationObserver(() => setTimeout(look));
     observer.observe(document.body, { subtree: true, childList: true, characterData: true, attributes: true });
     look();
@@ -68,7 +68,8 @@ test('a replay shows every view of the live page, in order, and asks the cluster
       }
     });
     const replayed = await replaying.evaluate((stop) => stop());
-    // The live page merges frames, so the replay has further views between these.
+    // Every live view must occur in the replay, in order. The replay can have more views, because the live page merges
+    // frames.
     let at = 0;
     for (const view of live) {
       at = Math.max(at, replayed.indexOf(view, at));

@@ -209,7 +209,7 @@ test('read markers and a replay leave room for what the user did', async ({ clus
   for (let n = 0; n < 600; n++) await cluster.publish('lobby', `message ${n}`);
   await post(`nodes/${follower}/kill`);
   await post(`nodes/${follower}/start`);
-  // A role's label is drawn only where it finds room, so this waits for its event.
+  // Wait for the role event in the export, because the role's label is drawn only if there is space for it.
   await expect.poll(() => exported(page, 'JSON')).toContain('"kind":"role"');
   await expect.poll(() => exported(page, 'SVG')).toContain('replays its log');
   await dashboard.pause();

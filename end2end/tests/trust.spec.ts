@@ -1,4 +1,5 @@
-// The facts under the page: reports of one moment, one leader, and the true story of every election.
+// Checks the data that the page is built from: the nodes' reports are of one moment, there is one leader, and every
+// election is described correctly.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Page } from '@playwright/test';
 import { leaderOf, type Status } from '../fixtures/admin.ts';
@@ -40,7 +41,7 @@ test('in 60 looks under load, no report contradicts another', async ({ cluster }
     const load = cluster.startLoad(inFlight);
     await until('the load is committed', async () => (await look(cluster)).filter((one) => one.commit_index > 20)[2]);
     for (let looks = 0; looks < 30; looks++) {
-      // The pause spreads the looks over many beats.
+      // Pause, so that the samples are spread over many update intervals.
       await delay(100);
       const reports = await look(cluster);
       const [leader] = leaders(reports);

@@ -1,4 +1,4 @@
-"""Measures how the costs of one node grow: each at a size, and at ten times that."""
+"""Measures how the costs of one node grow: each cost is measured at one size, and at ten times that size."""
 
 import argparse
 import random
@@ -12,7 +12,7 @@ from node import Connection, Node
 
 
 def cost(node: Node, step: Callable[[], object]) -> str:
-    """Repeats a step for two seconds, and returns the node's processor time for one."""
+    """Repeats a step for two seconds, and returns the node's processor time per step."""
     before, end, count = node.processor_us(), time.monotonic() + 2, 0
     while time.monotonic() < end:
         step()

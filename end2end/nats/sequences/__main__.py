@@ -77,7 +77,8 @@ async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
         seeds = await play_all([result.script for result in seeds if result.differences], ports, options.jobs, 3)
         differing = [result for result in scenes + seeds if result.differences]
         differing.sort(key=lambda result: result.calls)
-        # One lasting difference decides the run. Replaying hundreds of further scripts alone would take hours.
+        # Stop at the first difference that persists in a replay. Replaying hundreds of further scripts one by one would
+        # take hours.
         while differing and not await lasts(differing[0].script, ports):
             del differing[0]
         if cleared := [script.title for script in suspects if all(script is not left.script for left in differing)]:
@@ -91,7 +92,7 @@ async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
 
 def main() -> int:
     options = parse_options()
-    # An exit by exception ends the servers.
+    # Turn these signals into an exception, so that the cleanup stops the servers.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     other = (nats_server, options.nats_server) if options.against_itself else (wiber_node, options.wiber_node)

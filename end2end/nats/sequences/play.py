@@ -32,13 +32,13 @@ Ports = tuple[int, int]
 
 @dataclass
 class Result:
-    """The unlisted differences of a play, each with the number of calls that led to it."""
+    """The differences of one run that no rule allows, each with the number of calls that led to it."""
 
     script: Script
     differences: list[tuple[int, Difference]] = field(default_factory=list)
     transcript: list[str] = field(default_factory=list)
     calls: int = 0
-    # The fields of the state that keep a listed difference from an earlier call.
+    # The state fields that still differ because of an allowed difference in an earlier call.
     listed: set[str] = field(default_factory=set)
 
 
@@ -47,7 +47,7 @@ class Player:
 
     def __init__(self, script: Script, ports: Ports, slowness: int) -> None:
         self.script, self.ports, self.tick_s = script, ports, TICK_S * slowness
-        # Servers also agree while both have work left. A replay gives that work time to finish before the next call.
+        # The servers can seem to agree while both still have background work. So a replay pauses before the next call.
         self.quiet_s = 0.015 * (slowness - 1)
         self.name = next(NAMES)
         self.changed = asyncio.Event()
@@ -141,7 +141,7 @@ class Player:
         return list(compare(call, *(observer.messages for observer in self.observers)))
 
     async def settle(self, call: str) -> list[Difference]:
-        """Waits until the servers agree. Returns the differences that remain, including the listed ones."""
+        """Waits until the servers agree. Returns the differences that remain, including those that a rule allows."""
         await asyncio.sleep(self.quiet_s)
         deadline = time.monotonic() + AGREEMENT_TICKS * self.tick_s
         pause_s = 0.002

@@ -8,7 +8,8 @@ from differences import Difference
 from play import Player, Ports, Result
 from script import Script
 
-# A script must differ at each of these factors. The repetitions cover races within nats-server.
+# A difference counts only if it appears at each of these slowdown factors. Repeated factors rule out races within
+# nats-server.
 REPLAY_SLOWNESS = (1, 2, 2, 2, 4, 8)
 
 

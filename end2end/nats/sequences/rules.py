@@ -23,7 +23,7 @@ class Rule:
     ours: str = ".*"
     # Must occur in the transcript of the earlier calls.
     after: str = ""
-    # A further condition on their value and ours.
+    # A further condition on the values of nats-server and of Wiber.
     holds: Callable[[Any, Any], bool] = lambda _theirs, _ours: True
 
     def allows(self, found: Difference, transcript: list[str]) -> bool:

@@ -32,7 +32,7 @@ def protocol(m: Moves) -> None:
 
 
 def replies(m: Moves) -> None:
-    """Aims replies at the stream, and sends messages to invalid subjects."""
+    """Sends requests whose reply subjects belong to the stream, and messages to invalid subjects."""
     start(m)
     m.create_consumer(filter_subject="@@.a")
     for _ in range(3):

@@ -9,7 +9,8 @@ use wiber_telemetry::log::{LogFormat, colours_allowed};
 /// Set for the process that installs the log output.
 const ALONE: &str = "WIBER_TEST_ALONE";
 
-/// The log output takes the lines and panics of all threads, so this test runs itself in a process without other tests.
+/// The logger captures the lines and panics of all threads, so this test reruns itself in a process without other
+/// tests.
 #[test]
 fn log_lines_and_panics_are_written_to_the_file() {
     if env::var_os(ALONE).is_some() {

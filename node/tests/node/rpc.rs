@@ -49,7 +49,8 @@ fn call(port: u16, from: RaftId, request: Request) -> Response {
 #[test]
 fn a_learner_that_disappeared_gets_no_vote_and_does_not_block_the_next_one() {
     let mut cluster = Cluster::of(3);
-    // The node that disappears says no version, so it counts as one of the first release.
+    // Start in log format 1, because the disappearing node reports no version and so counts as a node of the first
+    // release.
     for at in 0..3 {
         cluster.start_node_with(at, &["--first-log-format", "1"]);
     }

@@ -1,4 +1,5 @@
-//! Tests nodes whose `cluster.yaml` files differ, and empty folders in the place of a known cluster.
+//! Tests nodes whose `cluster.yaml` files differ, and nodes that find an empty data folder where they expect a known
+//! cluster.
 
 use std::fs;
 
@@ -62,7 +63,7 @@ fn a_stale_file_is_named_and_decides_nothing_until_the_others_agree() {
         );
     }
 
-    // Alone, the node knows the cluster's settings from its log.
+    // Restart n1 without the other nodes. It must read the cluster's settings from its log.
     cluster.stop(0);
     cluster.kill_all();
     cluster.start_node(0);
@@ -102,7 +103,7 @@ fn with_cluster_id_empty_folders_found_no_cluster() {
     let aside = cluster.path("unmounted");
     fs::rename(cluster.data_root(), &aside).expect("a data root");
 
-    // The founder has a file without the key.
+    // Only n2 gets `cluster_id` in its configuration, so n1 founds a new cluster.
     cluster.configure_node(1, &format!("cluster_id: {id}\n"));
     (0..2).for_each(|at| cluster.start_node(at));
     cluster.await_log_line(0, "founded the new, empty cluster");

@@ -250,7 +250,7 @@ fn messages_of_one_connection_stay_in_order_when_the_leader_crashes() {
     );
 }
 
-/// Operators alert on errors in the log.
+/// A clean stop must log no error, because operators alert on errors in the log.
 #[test]
 fn a_new_cluster_and_clean_stops_of_its_leaders_log_no_error_and_the_first_leader_once() {
     let mut cluster = Cluster::start_steady();

@@ -250,7 +250,7 @@ fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
         cluster.kill(damaged);
         cluster.kill(leader);
         damage_message(&cluster, damaged, &acknowledged[0]);
-        // Otherwise the node may know that the entry was flushed.
+        // Delete the `committed` file, from which the node could learn that the entry was flushed.
         fs::remove_file(cluster.node_folder(damaged).join("log/committed")).expect("a file");
         cluster.start_node(damaged);
         cluster.start_node(behind);
@@ -374,7 +374,7 @@ fn a_key_that_was_loaded_in_bulk_is_read_and_checked_without_its_whole_entry() {
     for batch in 0..40 {
         read(batch * 500);
     }
-    // The scrubber reads, too, so only the median counts.
+    // Check only the median, because the background scrubber also reads from the disk.
     let mut sizes: Vec<_> = (0..15).map(|batch| read(batch * 500 + 250)).collect();
     sizes.sort_unstable();
     assert!((2_000..100_000).contains(&sizes[7]), "{sizes:?}");

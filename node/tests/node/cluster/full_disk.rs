@@ -156,10 +156,10 @@ fn a_queue_on_full_disks_is_worked_off() {
     conn.send(format!("PUB q late\nNACK {}\n", next_job()));
     let (late, nacked) = (conn.line(), conn.line());
     assert!(nacked.starts_with("OK "), "{nacked}");
-    // The end of a file can return a little room.
+    // The late publish may succeed, because closing a file can free a little disk space. Count it if so.
     jobs += u32::from(late.starts_with("OK "));
     assert!(conn.ask(&format!("REJECT {}", next_job())).starts_with("OK "));
-    // The results are larger than their jobs, so not all of them find room.
+    // The results are larger than their jobs, so not all of them fit on the disk.
     let result = text.repeat(3);
     for number in 1..jobs {
         let finish = format!(
@@ -172,7 +172,7 @@ fn a_queue_on_full_disks_is_worked_off() {
             conn.line().starts_with("OK ").then_some(())
         });
     }
-    // Which results find room depends on when cleaning runs.
+    // Which results fit on the disk depends on when log cleaning runs.
     let is_missing = |offset| {
         let result = cluster
             .conn(0)
@@ -215,7 +215,7 @@ fn full_disks_drop_other_results_before_those_that_a_parent_needs() {
         answer("DONE q 300000", &format!("\n{text}"));
     }
     answer("STEP q 0", " --wait w\n");
-    // The node keeps a result for which it still finds room, so the first one need not be dropped.
+    // Finish jobs until a result is dropped. The node keeps each result that still fits on the disk.
     assert!(others.any(|other| {
         answer("DONE q 300000", &format!("\n{text}"));
         let job = conn.ask(&format!("JOB q other-{other}"));

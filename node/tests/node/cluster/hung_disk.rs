@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
-/// A library that holds these calls while the file `$HANG` exists.
+/// The C source of a library that blocks reads, writes and flushes while the file `$HANG` exists.
 const HOLDING: &str = r#"
     #define _GNU_SOURCE
     #include <dlfcn.h>
@@ -69,7 +69,7 @@ fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
     let leader = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
     await_page(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
 
-    // After a restart, a node's Lamport time is beyond the ceiling that the hung node has on its disk.
+    // Restart a healthy node. Its Lamport time then exceeds the upper bound that the hung node has saved on its disk.
     cluster.stop(others[0]);
     cluster.start_node(others[0]);
     cluster.await_answer(others[0], "PUB t --id 3 x", "OK ");

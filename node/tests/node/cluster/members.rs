@@ -155,7 +155,8 @@ fn a_dead_node_is_replaced_in_one_step() {
     cluster.kill(dead);
     cluster.configure_nodes(4);
     cluster.start_node(3);
-    // Nobody has requested the new node yet, so it is refused, and says what to do.
+    // Nobody has asked the cluster to add n4 yet. So the cluster refuses n4, and n4's warning names the command that
+    // adds it.
     wait_for("the new node is refused", TIMEOUT, || {
         let warnings = cluster.status(3)?["warnings"].to_string();
         warnings.contains("wiber members add n4").then_some(())

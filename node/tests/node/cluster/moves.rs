@@ -65,7 +65,8 @@ fn running_nodes_find_a_node_that_has_moved() {
         wait_for_stored_port(&cluster, moved);
         let (id, port) = (node_id(moved), cluster.port(moved));
         let notice = format!("{id} is at 127.0.0.1:{port}, but cluster.yaml said");
-        // Later, a node may be back at its first address.
+        // Check this only in the first round, because in later rounds a node may be back at the address in
+        // `cluster.yaml`.
         if round == 0 {
             wait_for("the others report the old address in their file", TIMEOUT, || {
                 let warns = |at| Some(cluster.status(at)?["warnings"].to_string().contains(&notice));
@@ -98,8 +99,8 @@ fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
     assert_eq!(ids(&original, "t"), ["shared", "original"]);
 }
 
-/// Regression: the copy took the original's address of the missing member from the membership, once it had stored its own
-/// new addresses there. It then replaced the other members of the original.
+/// Regression: after the copied cluster had stored its new addresses, it read the missing member's address from the
+/// membership, and so reached the original cluster. It then replaced the other members of the original.
 #[test]
 fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
     let mut original = Cluster::start(3);
@@ -147,7 +148,7 @@ fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     assert_eq!(output.status.code(), Some(2), "{text}");
     assert!(text.contains("belongs to the original cluster"), "{text}");
 
-    // In the place of the original, the copy is a cluster whose nodes have moved.
+    // Move the copy to the original's path. It must then start like a cluster whose nodes have new addresses.
     fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
     fs::rename(copied, cluster.data_root()).expect("the copy");
     (0..3).for_each(|at| cluster.start_node(at));

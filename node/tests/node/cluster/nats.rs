@@ -103,7 +103,8 @@ impl Client {
     fn await_subscriptions_of(&mut self, other: &mut Self) {
         let subject = format!("known.{}", rand::random::<u64>());
         other.sync(&format!("SUB {subject} 98\nUNSUB 98 1"));
-        // Each direction has its own connection, so knowing the subscription is not enough.
+        // Wait until a message really arrives. Nodes use one connection per direction, so a node can know a
+        // subscription before it can send to it.
         wait_for("a message for the subscription", TIMEOUT, || {
             self.sync(&format!("PUB {subject} 0\n"));
             other.sync("PONG").pop()

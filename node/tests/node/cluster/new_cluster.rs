@@ -93,7 +93,8 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     let mut conn = cluster.conn(cluster.wait_for_leader());
     conn.check("PUB t --id m-3 message", "OK duplicate m-3");
 
-    // The service file still has the option. All nodes start again, the survivor first.
+    // Restart all nodes, the survivor first and again with `--force-new-cluster`, as if its service file still had the
+    // option.
     cluster.kill_all();
     cluster.start_node_with(survivor, FORCE);
     wait_for("the option is ignored", TIMEOUT, || {
@@ -108,7 +109,7 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, survivor), new);
 
-    // After a start without the option, it works for the next loss.
+    // After one start without `--force-new-cluster`, the option must work again for the next loss of the majority.
     cluster.kill(survivor);
     cluster.start_node(survivor);
     cluster.settled_history("t");

@@ -6,7 +6,7 @@ use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
 /// The size of a large message.
 const MESSAGE_BYTES: usize = (1 << 20) - 1_000;
-/// So many large messages fill more than one log segment of 64 MiB.
+/// The number of large messages that fill more than one log segment of 64 MiB.
 const MESSAGES: usize = 70;
 
 /// Publishes large messages until one is not acknowledged. Returns the number of acknowledged ones.

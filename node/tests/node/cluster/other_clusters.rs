@@ -12,7 +12,8 @@ fn a_node_with_the_data_of_another_cluster_serves_nobody() {
     assert!(id_of(&answer, "published").is_some(), "{answer}");
     cluster.stop(0);
     cluster.list_nodes(0..3);
-    // After a start, a node waits only for some time to hear which cluster the others are in.
+    // Use long timeouts, because a starting node waits only a limited time to learn which cluster the other nodes are
+    // in.
     cluster.configure("network: wan\n");
     for at in [1, 2] {
         cluster.start_node_with(at, &["--form-without", "n1"]);
@@ -35,7 +36,7 @@ fn a_node_with_the_data_of_another_cluster_serves_nobody() {
     let answer = cluster.conn(leader).ask("PUB t --id ours hello");
     assert!(id_of(&answer, "published").is_some(), "{answer}");
 
-    // Without the other cluster, nothing speaks against this node.
+    // Once the nodes of the other cluster are gone, n1 sees no conflict and must serve clients again.
     cluster.kill(1);
     cluster.kill(2);
     wait_for("n1 serves clients", TIMEOUT, || {

@@ -1,4 +1,4 @@
-//! Tests the way back to a working cluster after a log entry has made `apply` panic.
+//! Tests how a cluster is recovered after a log entry has made `apply` panic.
 
 use std::fs;
 
@@ -50,7 +50,7 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
         (&options[1..], 2, "ignored --give-up-entry"),
         (&[options[0], options[1], "0"], 2, "keeps no earlier state"),
         (&[options[0], options[1], "9999"], 2, "Use a node that has entry"),
-        // Regression: after a first attempt without the entry, the right command was ignored.
+        // Regression: after a first attempt that did not name the entry, the node ignored the correct command.
         (&[options[0], "--prepare"], 0, "is now the only member"),
         (&options[..], 2, "run this command once with --prepare"),
         (

@@ -193,7 +193,7 @@ fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old
     cluster.settled_history("t");
     let mut subscriber = cluster.conn(lagging);
     cluster.signal(lagging, Signal::STOP);
-    // More than the sockets to the suspended node can hold.
+    // Publish more data than the socket buffers to the suspended node can hold.
     let (mut conn, command) = (cluster.conn(leader), format!("PUB t {}", "x".repeat(100_000)));
     for _ in 1..RECORDS {
         assert!(conn.ask(&command).starts_with("OK published"));

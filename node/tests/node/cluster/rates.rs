@@ -1,4 +1,4 @@
-//! A rate holds by the clock in the log, while workers use all nodes and leaders are killed.
+//! Tests that a rate limit holds by the log's replicated clock, while workers use all nodes and leaders are killed.
 
 use std::{
     fs, io,
@@ -61,7 +61,8 @@ fn delivery_times(cluster: &Cluster, at: usize) -> Vec<u64> {
     times
 }
 
-/// Each of three leaders serves about so many seconds. Returns the share of the rate that was reached.
+/// Runs workers under three successive leaders, for about `seconds` each. Returns the fraction of `rate` that they
+/// reached.
 #[expect(clippy::cast_precision_loss, reason = "the numbers are small")]
 fn share_of(rate: usize, seconds: usize) -> f64 {
     let mut cluster = Cluster::start(3);
@@ -86,7 +87,7 @@ fn share_of(rate: usize, seconds: usize) -> f64 {
         for node in [0, 1, 2].map(|at| cluster.address(at)) {
             scope.spawn(move || {
                 while !has_ended.load(Relaxed) {
-                    // The node is killed from time to time.
+                    // Ignore connection errors, because the node is killed from time to time.
                     drop(work(node, done));
                     thread::sleep(Duration::from_millis(20));
                 }

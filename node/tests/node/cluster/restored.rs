@@ -53,7 +53,7 @@ fn restored() -> Cluster {
     let leader = cluster.wait_for_leader();
     publish(&cluster, leader, 20..60);
     cluster.settled_history("t");
-    // A killed node may not know that its last entry was committed.
+    // Stop this node cleanly, because a killed node may not know that its last entry was committed.
     cluster.stop(INTACT);
     cluster.kill_all();
     for (at, backup) in backups {
@@ -119,7 +119,7 @@ fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
     let reason = wait_for("the intact node is out of service", TIMEOUT, || {
         let status = cluster.status(INTACT)?;
         let reason = status["out_of_service"].as_str()?;
-        // At first, the node is still counting its messages.
+        // Wait until the reason lists offsets. At first, the node is still counting its messages.
         reason.contains("offsets").then(|| reason.to_owned())
     });
     for words in [
@@ -164,7 +164,7 @@ fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
         cluster.status(INTACT)?["out_of_service"].as_str().map(|_| ())
     });
 
-    // The way out that gives up the intact node's own messages.
+    // Recover by giving up the messages that only the intact node has.
     cluster.kill(INTACT);
     cluster.start_node_with(INTACT, &["--rebuild"]);
     wait_for("the rebuilt node is a member", TIMEOUT, || {

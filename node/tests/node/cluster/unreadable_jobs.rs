@@ -15,7 +15,7 @@ fn with_damaged_job() -> Cluster {
     for job in 1..=3 {
         cluster.await_answer(0, &format!("PUB t --id {job} job-{job}-of-three"), "OK ");
     }
-    // The node keeps the last 32 MiB of its log in memory.
+    // Publish 36 MB, so that the jobs must be read from disk: the node keeps the last 32 MiB of its log in memory.
     let (mut conn, text) = (cluster.conn(0), "x".repeat(1_000_000));
     for _ in 0..36 {
         assert!(conn.ask(&format!("PUB large {text}")).starts_with("OK "));
@@ -80,7 +80,7 @@ async fn a_nats_consumer_passes_the_damaged_message() {
         ..Default::default()
     };
     let consumer = stream.create_consumer(config).await.unwrap();
-    // With a limit of bytes, the node reads the messages before it requests them.
+    // If a pull has a byte limit, the node reads the messages before it requests their delivery.
     let pull = async |max_bytes| {
         let batch = consumer
             .batch()

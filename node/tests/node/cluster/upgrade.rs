@@ -127,7 +127,8 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, old, new, &publishers, &members);
     served.check_and_add(cluster);
-    // The deleted records of an archive take over a third of the first segment, so cleaning will cut that one.
+    // Fill an extra index segment, because cleaning will cut the first one: over a third of it is deleted records from
+    // the archive.
     if released_format() > 1 {
         add_index_segment(cluster, "early");
     }

@@ -79,7 +79,8 @@ fn a_client_at_its_limit_of_channels_keeps_out_no_other_client() {
     assert_eq!(Shared::connect(&cluster, 3).ask(1, "PING\n"), "PONG\n");
 }
 
-/// Regression test: a redelivery on one channel gave the whole connection only the patience of a single member.
+/// Regression test: a redelivery on one channel gave the whole shared connection the short timeout meant for a single
+/// group member.
 #[test]
 fn a_short_network_fault_after_a_redelivery_ends_no_shared_connection() {
     let cluster = one();

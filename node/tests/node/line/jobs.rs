@@ -1,4 +1,5 @@
-//! Tests the verbs about single jobs where they meet the released ones, and waits at a node that is cut off.
+//! Tests how the commands for single jobs interact with the commands of earlier releases, and waits for a job at a node
+//! that is cut off.
 
 use serde_json::{Value, json};
 
@@ -100,7 +101,7 @@ fn a_long_error_loses_its_middle_and_a_large_result_does_not_fail_its_job() {
             && error.len() <= 16_384
     );
 
-    // Neither note is visible as a message.
+    // A job's result and error are stored as notes in a hidden topic. A subscriber of all topics must see neither.
     conn.ask("PUB last x");
     let mut reader = cluster.conn(0);
     reader.ask("SUBSCRIBE > --start");

@@ -74,14 +74,14 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     conn.ask("PUB q runs");
     let running = frozen.line();
     assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
-    // The delay is longer than a confirmation lasts.
+    // Delay the job until the worker's last sign of life is too old to count.
     conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
     assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
 
     other.ask("WORK q workers");
     assert_eq!(offset_and_attempt(&other.line()), (2, 1));
 
-    // The worker runs again, and gets jobs beside the one that it has.
+    // The frozen worker resumes, and must get new jobs in addition to the job that it still holds.
     other.ask("HOLD q workers --for 3600000");
     other.ask("DRAIN q workers");
     assert_eq!(frozen.ask("PING"), "PONG");
@@ -91,7 +91,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     assert_eq!(conn.ask(&ack), "OK acked q workers 1");
 }
 
-/// Regression: the answer to its last job counted as a sign of life when the next job was sent.
+/// Regression: a worker's answer to its previous job counted as a sign of life for the next job that was sent to it.
 #[test]
 fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
     let cluster = one();

@@ -200,7 +200,7 @@ fn a_dead_letter_stands_in_for_its_original_with_every_field() {
     assert!(conn.line().starts_with("OK "));
     check(conn, "t", &[("GROUP # g --set --start", "OK")]);
     let mut deliveries = Vec::new();
-    // The later dead letters are made of the first one.
+    // Reject the job three times. The second and third dead letter each derive from the first.
     for _ in 0..3 {
         let job = check(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
         check(

@@ -1,4 +1,5 @@
-//! Tests `CONNECTION` and `REVOKE`. A command on a revoked connection stands for the copy that a frozen node has kept.
+//! Tests `CONNECTION` and `REVOKE`. A command on a revoked connection simulates an old request that a frozen node
+//! executes late.
 
 use bytes::BytesMut;
 use wiber_net::admin;

@@ -77,7 +77,7 @@ fn runs_are_stored_once_and_an_outage_is_made_up_for_by_one() {
         assert!(record["text"] == "a b" && record["key"] == "k" && record["headers"]["h"] == "v");
         let due = record["id"].as_str().unwrap().strip_prefix("tick@").unwrap();
         let stored_ms = record["corrected_ts"].as_f64().unwrap() * 1e3;
-        // The clocks' error bound is the margin.
+        // Allow a margin for the error bound of the clocks.
         assert!(
             (previous_ms - 100.0..stored_ms + 0.001).contains(&due.parse::<f64>().unwrap()),
             "{record}"

@@ -17,7 +17,8 @@ use crate::support::{
 
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
-/// The archive has everything twice: behind a cut by cleaning, and in the log's tail with names that end in `2`.
+/// The name suffixes of the archive's two sets of data. Cleaning has copied the first set and cut its part of the log.
+/// The second set is in the log's tail.
 pub(super) const ENDINGS: [&str; 2] = ["", "2"];
 
 #[test]
@@ -124,7 +125,7 @@ fn check_topics(conn: &mut Conn, expected: &Value) {
 }
 
 fn check_groups(conn: &mut Conn, expected: &Value) {
-    // The lines of NATS consumers come from a summary, which may be older than the last entry.
+    // The listing of a NATS consumer comes from a summary, which may be older than the last log entry.
     let is_current = |group: &Value| {
         expected.as_object().into_iter().flatten().any(|(_, of)| {
             ["topic", "group", "lag", "outstanding"]
@@ -135,7 +136,7 @@ fn check_groups(conn: &mut Conn, expected: &Value) {
     let count = expected.as_object().expect("groups").len();
     let found = wait_for("all groups are listed", TIMEOUT, || {
         let mut all = groups(conn);
-        // The tests of upgrades add groups.
+        // Ignore the groups that the upgrade tests add.
         all.retain(|group| !group["topic"].as_str().expect("a name").starts_with("served"));
         Some(all).filter(|all| all.len() == count && all.iter().all(is_current))
     });

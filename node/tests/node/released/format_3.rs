@@ -51,7 +51,7 @@ pub(crate) fn check(cluster: &Cluster) {
     check_with(cluster, &expected_json(ARCHIVE), TOPICS, finish);
 }
 
-/// Ends the running job of a topic, and gets its receipt.
+/// A function that ends the running job of a topic. It is given the job's receipt.
 pub(super) type EndJob = fn(&mut Conn, &str, &str);
 
 /// Like [`check`], for any archive that has this data among its `topics`.
@@ -120,15 +120,16 @@ pub(super) fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
     );
 }
 
-/// A restored cluster is another cluster, so it takes no receipt of the first one.
+/// Acknowledges the job by its offset, after checking that its receipt is refused. A restored cluster accepts no
+/// receipts of the original cluster.
 pub(super) fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str) {
     let answer = conn.ask(&format!("ACK {topic} pay --receipt {receipt}"));
     assert!(answer.starts_with("ERR receipt_expired"), "{answer}");
     conn.check(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
 }
 
-/// Each of three keys has two jobs. The first job of one key is done by now, that of the next waits for a retry, and that
-/// of the last is a dead letter which parks its key.
+/// Continues with the archive's jobs: three keys with two jobs each. The first job of each key is, in turn, done,
+/// waiting for a retry, and a dead letter that blocks (parks) its key.
 fn continue_jobs(conn: &mut Conn, topic: &str) {
     assert_eq!(pull(conn, topic), ["running 2"]);
     let answer = conn.ask(&format!("REDRIVE {topic} pay --all"));

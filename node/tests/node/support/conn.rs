@@ -8,7 +8,7 @@ use std::{
 
 use super::TIMEOUT;
 
-/// A machine that has moved to another address does not refuse connections to the old one.
+/// Connecting needs a timeout, because the old address of a moved machine neither accepts nor refuses connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Conn {

@@ -23,7 +23,7 @@ use crate::support::{TIMEOUT, wait_for};
 /// A client gives up on an answer after this time, and tries again.
 const ATTEMPT: Duration = Duration::from_millis(500);
 
-/// What the clients were told.
+/// The acknowledgements and deliveries that the clients have received.
 #[derive(Default)]
 struct Ledger {
     /// The sequence of each acknowledged message, by id.
@@ -155,7 +155,8 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
         assert_eq!(stored[&id], sequence, "{id}");
     }
 
-    // The backlog and the time to work it off depend on the machine. So only a consumer that stands still fails.
+    // Fail only if the consumer stops making progress, because the backlog and the time to process it depend on the
+    // machine.
     let (mut fewest, mut progressed) = (u64::MAX, Instant::now());
     while fewest > 0 {
         let info = stream.consumer_info("worker").await;
@@ -222,7 +223,8 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     };
     let leader = cluster.wait_for_leader();
     slow_disks(5_000);
-    // One flush takes only as long as the timeout. So the delivery must wait behind another one.
+    // Start another flush first, so that the delivery waits for two flushes. A single flush takes only as long as the
+    // timeout.
     let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
     wait_for("the leader flushes", TIMEOUT, || {
         let status = cluster.status(leader)?;
@@ -252,7 +254,7 @@ async fn consuming_a_work_queue_frees_full_disks() {
         ..Default::default()
     };
     let consumer = create_consumer(&context, config).await;
-    // Full leaders hand leadership over, so some attempts get no answer.
+    // A leader with a full disk hands over its leadership, so some attempts get no answer.
     let is_stored = async || {
         let attempt = async { context.publish("ORDERS", vec![0; 100_000].into()).await?.await };
         matches!(timeout(ATTEMPT, attempt).await, Ok(Ok(_)))

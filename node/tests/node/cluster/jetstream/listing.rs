@@ -62,7 +62,7 @@ async fn the_lag_of_a_consumer_counts_only_its_subjects() {
     let again = fetch(&consumer).await;
     assert_eq!(attempts(&again), [(4, 2)]);
     again[0].ack_with(AckKind::Nak(None)).await.unwrap();
-    // The confirmation shows that the earlier answer is applied, too.
+    // Once this acknowledgement is confirmed, the earlier answer has been applied, too.
     messages[2].double_ack().await.unwrap();
     assert!(fetch(&consumer).await.is_empty());
     await_figures(&cluster, [7, 0, 0, 1, 1]);

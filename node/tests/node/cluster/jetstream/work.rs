@@ -1,4 +1,4 @@
-//! Order by subject, dead letters, redrive and finish for an unchanged NATS client.
+//! Tests ordering by subject, dead letters, redrive and finish with an unmodified NATS client.
 
 use super::*;
 

@@ -8,7 +8,8 @@ use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
 const PIN: &str = "WIBER_MAX_LOG_FORMAT";
 
-/// Starts three nodes, of which the last has this pin. Returns when another one leads.
+/// Starts three nodes, and pins the log format of the last to `pin`. Returns when one of the unpinned nodes is the
+/// leader.
 fn with_pinned_follower(pin: &str) -> Cluster {
     let mut cluster = Cluster::of(3);
     cluster.set_variable(2, PIN, pin);
@@ -31,7 +32,7 @@ fn a_pinned_follower_holds_back_the_founding_and_the_operator_also_while_it_is_d
     let (code, text) = switch(&cluster);
     assert!(code == 409 && text.contains(&refusal), "{code} {text}");
 
-    // The others remember the pin over a restart.
+    // The unpinned nodes must remember the follower's pin after a restart.
     cluster.kill_all();
     (0..2).for_each(|at| cluster.start_node(at));
     let (code, text) = switch(&cluster);

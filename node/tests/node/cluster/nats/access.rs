@@ -1,4 +1,5 @@
-//! Tests the ways to a node: logins, WebSockets, the monitoring port, and ports that are taken or mistaken.
+//! Tests access to a node: logins, WebSockets, the monitoring port, ports that are in use, and clients on the wrong
+//! port.
 
 use std::{
     io::{Read as _, Write as _},
@@ -45,7 +46,8 @@ fn get(address: SocketAddr, path: &str, headers: &str) -> (u16, Value) {
 fn clients_log_in_with_a_chosen_password_or_a_token() {
     let [ann, bot] =
         [("ann", "pä ss"), ("bot", "t0k")].map(|(user, secret)| Credentials::new(user, secret).unwrap());
-    // From `hashlib.pbkdf2_hmac` of Python. A build without optimisation is too slow for the usual rounds.
+    // This hash was made with Python's `hashlib.pbkdf2_hmac`. It has only 1,000 rounds, because a debug build is too
+    // slow for the usual number.
     let slow = "pbkdf2-sha256:1000:07070707070707070707070707070707:0a2e2ca405aa702af0f1ca9106acd01f111884a88658088e1a91ec2f9a0804b7";
     let quick = bot.password_hash();
     let (mut cluster, [monitor, _]) = single(&format!(
@@ -131,7 +133,8 @@ fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
     socket.close(None).unwrap();
     assert!(socket.read().unwrap().is_close());
 
-    // A continuation of nothing, a new message within another one, a ping in parts, and a frame without a mask.
+    // Invalid WebSocket frames: a continuation without a start, a new message within another, a fragmented ping, and a
+    // frame without a mask.
     for frames in [
         &b"\x80\x80mask"[..],
         b"\x02\x80mask\x82\x80mask",

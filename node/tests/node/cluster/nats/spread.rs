@@ -26,7 +26,8 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
     }
     admins[0].add_stream("S", json!({}));
     admins[0].add_consumer("S", "c", json!({ "deliver_subject": "out" }));
-    // One of the leaving readers is on the node that delivers, or else the last one is.
+    // Disconnect the readers one by one. This covers the reader on the delivering node, which either leaves or is the
+    // last reader.
     while !readers.is_empty() {
         for number in 0..20 {
             admins[1].request("S", "", &number.to_string());
@@ -69,7 +70,7 @@ fn a_lame_duck_is_not_ready_and_not_named_until_it_is_back() {
     cluster.stop(1);
     worker.conn.until("NATS/1.0 409 Server Shutdown\r");
 
-    // The other nodes have not read the new port.
+    // Give the stopped node a new NATS port. The other nodes keep running, so they do not read the changed file.
     let [old, new] = [1, 3].map(|at| format!("nats: {}", cluster.nats_address(0).port() - at));
     let config = std::fs::read_to_string(cluster.config()).unwrap();
     std::fs::write(cluster.config(), config.replace(&old, &new)).unwrap();

@@ -61,7 +61,7 @@ impl Members {
     }
 }
 
-/// Acknowledges records until the node says something else.
+/// Joins the group, and acknowledges its records until the node sends an unexpected line.
 fn take_part(address: SocketAddr, seen: &Mutex<Seen>) -> io::Result<()> {
     let (joined, mut conn) = (Instant::now(), Conn::connect(address)?);
     conn.try_send(b"SUBSCRIBE t --group g --start --max-deliveries 100\n")?;

@@ -10,7 +10,7 @@ use crate::{
     support::{TIMEOUT, cluster::Cluster, rows::record, wait_for},
 };
 
-/// What was served so far. Each round has its own topics.
+/// The state that earlier rounds of requests have created. Each round has its own topics.
 #[derive(Default)]
 pub(super) struct Served {
     rounds: usize,
@@ -19,7 +19,7 @@ pub(super) struct Served {
 }
 
 impl Served {
-    /// Checks the earlier rounds and finishes the running job. Then serves another round.
+    /// Checks the data of the earlier rounds and finishes the running job. Then runs another round of requests.
     pub(super) fn check_and_add(&mut self, cluster: &Cluster) {
         for at in cluster.running() {
             wait_for("the node answers a strong read", TIMEOUT, || {

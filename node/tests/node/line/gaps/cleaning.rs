@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// So many large records do not fit into a connection's buffers, so a subscriber that does not read stays among them.
+/// This many large records overflow a connection's buffers, so a subscriber that does not read is stalled partway
+/// through them.
 const LARGE_RECORDS: u64 = 14;
 
 /// Checks all ways to read the topics `s.*`, whose records are `stored`.
@@ -69,7 +70,7 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
         expect_offsets(&mut overtaken, &(1..=LARGE_RECORDS + 1).collect::<Vec<_>>());
     }
 
-    // This replaces a record that is in a chunk.
+    // Replace a record that cleaning has copied into a chunk.
     let mut live = subscriber(&cluster, leader, "s.*");
     put(&mut conn, "s.keys", "a");
     ok(&mut conn, "PUB s.plain third");
@@ -120,7 +121,8 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
             "{start}: {answer}"
         );
     }
-    // Retention has passed the place where this subscription fell asleep, but it has missed nothing.
+    // Retention has deleted the log beyond the position of this idle subscription. The subscription has missed no
+    // record, so it must continue.
     put(&mut conn, "s.lost", "b");
     expect_offsets(&mut idle, &[2]);
 }

@@ -66,7 +66,8 @@ fn timers_survive_a_crash_of_all_nodes() {
     });
 }
 
-/// Regression: without members, nothing wrote the clock, so the delay began again at each restart.
+/// Regression: if a group had no members, nothing wrote the clock to the log, so the retry delay began again at each
+/// restart.
 #[test]
 fn the_log_keeps_the_time_while_a_job_waits_for_its_next_attempt() {
     let mut cluster = crate::line::one();
