@@ -54,7 +54,7 @@ pub enum GroupRefusal {
     Start(StartError),
     /// The request reached the log, and the state refused it with this outcome.
     Refused(PublishOutcome),
-    /// This offset of the dead-letter topic has no dead letter of the group.
+    /// The dead-letter topic has no dead letter of this group at the given offset.
     NoDeadLetter(u64),
     /// The topic was recreated after the dead letter at this offset was written.
     OutdatedLetter(u64),

@@ -41,7 +41,8 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) recovered: RecoveredLog,
-    /// When the node may next warn about a reader of `results.<queue>`, by the replicated clock.
+    /// The earliest time at which the node may log its next warning about a client that reads `results.<queue>`, in
+    /// milliseconds of the replicated clock.
     pub(crate) next_results_warning_ms: std::sync::atomic::AtomicU64,
     pub(crate) log_format: Arc<LogFormat>,
     pub(crate) disk_space: Arc<DiskSpace>,

@@ -1,4 +1,4 @@
-//! What a node tells about itself: its status, Raft events, its log and backups.
+//! Reports about this node: its status, its Raft events, its log and its backups.
 
 pub(crate) mod backup;
 pub(crate) mod log_page;

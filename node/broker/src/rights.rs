@@ -161,7 +161,7 @@ impl Rights {
         matches!(self, Self::Of(user) if user.inbox.contain(topic))
     }
 
-    /// Fails if the topic of this name may not be read.
+    /// Fails unless the user may read `topic`.
     pub(crate) fn check_read(&self, topic: &str) -> Result<(), Forbidden> {
         if self.has_inbox(topic) {
             return Ok(());
@@ -184,7 +184,7 @@ impl Rights {
         }
     }
 
-    /// Returns whether everything that `pattern` matches may be read.
+    /// Returns whether the user may read everything that `pattern` matches.
     pub(crate) fn may_subscribe(&self, pattern: &str) -> bool {
         match self {
             Self::All => true,

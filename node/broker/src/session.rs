@@ -82,9 +82,10 @@ struct Memory {
     /// The result of the last check that this node has caught up with the leader. Forked sessions share the result, so
     /// that thousands of them do not each ask the leader.
     confirmation: Arc<Mutex<Option<access::Confirmation>>>,
-    /// The reference count of this `Arc` tracks the unanswered changes of topics and groups: each change holds a clone.
+    /// Counts the session's unanswered changes of topics and groups. Each such change holds a clone of this `Arc`, so
+    /// the reference count gives their number.
     open_changes: Arc<()>,
-    /// Set when the client names its connection.
+    /// The identity of this connection in the records that it submits. Set when the client names its connection.
     sender: OnceLock<Sender>,
     /// The details of the client's worker, as the client reported them.
     worker: Mutex<Option<Arc<WorkerInfo>>>,
@@ -179,7 +180,7 @@ impl Session {
         replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
     }
 
-    /// Returns whether some node of the cluster prevents the use of the log format `format`.
+    /// Returns whether the cluster cannot use the log format `format`, because some node does not support it.
     pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
         let replica = self.broker.replica.get();
         // If the format seems unusable, check again after a strong read. The cluster may have switched to that format

@@ -41,7 +41,8 @@ const POSITIONS: usize = 256;
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
+/// How long a read waits while this node installs a snapshot, or the chunks (records copied by cleaning) that follow a
+/// snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for another reader that may be loading the same entry. The wait is limited, because a slow client
 /// can stall the other reader.
@@ -75,7 +76,8 @@ pub(crate) enum OnDamage {
 #[derive(Clone, Copy)]
 enum ReadPurpose {
     Client,
-    /// A delivery uses no locator. It loads and caches whole entries, because the next job is often in the same one.
+    /// Delivering records to a consumer. This read loads and caches whole log entries instead of using a locator to
+    /// load single records, because the next job is often in the same entry.
     Delivery(OnDamage),
 }
 
@@ -247,15 +249,17 @@ impl Replica {
         self.unless_cut(first_index, read).await
     }
 
-    /// Returns `read` with its value wrapped in `Some`. Returns `Ok(None)` instead of an error in two cases: a cut has
-    /// deleted the entry `first_index`, or the read hit damage that is now repaired. After `None`, the caller must look
-    /// up its records again.
+    /// Turns the errors of `read` that are worth a retry into `Ok(None)`, and wraps a successful value in `Some`. After
+    /// `None`, the caller must look up its records again.
+    ///
+    /// A retry is worthwhile if the log was cut and lost the entry `first_index`, or if the read hit damage that is now
+    /// repaired.
     async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // A cut may have deleted the file. Installing a snapshot replaces the files first and the state
-                // afterwards, so wait briefly to see whether the state confirms the cut.
+                // The file may be missing because the log's start was cut off. Installing a snapshot replaces the files
+                // before it updates the state, so wait briefly for the state to show the cut.
                 let is_cut = self
                     .await_state(|state| state.index.first_index() > first_index)
                     .await;

@@ -7,7 +7,8 @@ use wiber_state::{Query, Start};
 use super::fetch::FetchError;
 use crate::{platform::pauses::share_thread, replica::Replica};
 
-/// One search ends after about this many records or bytes, so that the later commands of its connection wait only briefly.
+/// One search ends after about this many records or bytes. The limit keeps later commands on the same connection from
+/// waiting long.
 const MOST_RECORDS: usize = 8_192;
 const MOST_BYTES: usize = 16 << 20;
 const STEP_RECORDS: u64 = 64;

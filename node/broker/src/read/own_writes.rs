@@ -1,8 +1,9 @@
-//! Lets a connection read its own writes on a follower, which learns the result of a write before it applies the write.
+//! Lets a connection read its own writes on a follower. A follower gets the result of a write from the leader before it
+//! has applied the write, so a read has to wait.
 //!
-//! After a publish, reads wait until the node has applied the message's Lamport time. The offset would not do, because
-//! a topic's offsets can restart at 1. The results of other writes contain no log position, so the next read asks the
-//! leader for its read index.
+//! After a publish, reads wait until the node has applied the message's Lamport time. The offset cannot be used for
+//! this, because a topic's offsets can restart at 1. The results of other writes contain no log position, so the next
+//! read asks the leader for its read index.
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -41,7 +42,7 @@ impl Writes {
 }
 
 impl OwnWrites {
-    /// Notes the topic and the outcome of each write.
+    /// Records the topic and the outcome of each write, so that later reads can wait for these writes.
     pub(crate) fn remember<'a>(&self, written: impl Iterator<Item = (&'a str, &'a PublishOutcome)>) {
         let mut writes = self.0.lock();
         for (topic, outcome) in written {
@@ -60,8 +61,8 @@ impl OwnWrites {
         }
     }
 
-    /// Notes a write whose outcome is not passed to `remember`. On a follower, the next read then waits for the read
-    /// index.
+    /// Records that the connection makes a write whose outcome is not passed to `remember`. On a follower, the next
+    /// read then waits for the read index, so that it sees the write.
     pub(crate) fn expect_change(&self, replica: &Replica) {
         if matches!(replica.leader(), Leader::Other { .. }) {
             self.0.lock().needs_read_index = true;

@@ -75,9 +75,10 @@ impl Replica {
         }
     }
 
-    /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members. If no
-    /// majority answers in time, falls back to the newest commit that another member reports. That fallback returns
-    /// `None` if this node has already applied every reported commit.
+    /// Returns the read index for the start of a subscription. If the leader is unknown, asks all members.
+    ///
+    /// If no majority answers in time, returns the newest commit that another member reports, or `None` if this node
+    /// has already applied that commit.
     pub(crate) async fn start_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {

@@ -17,7 +17,7 @@ use super::fetch::FetchError;
 /// entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// When the lines of a log entry are cached, the lines that are this many entries older are dropped. Otherwise, on a node
+/// Caching the lines of a log entry evicts the lines of entries that are this many indexes older. Otherwise, on a node
 /// with few subscribers, unused lines would pile up for hours.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 

@@ -30,8 +30,8 @@ impl Replica {
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
-            // A follower with a full disk cannot keep up, so it counts as behind even if it has all entries right now.
-            // Such a follower accepts new records only when a retention entry follows them.
+            // Count a follower with a full disk as behind, even if it has all entries right now. Such a follower cannot
+            // keep up: it accepts new records only when a retention entry follows them.
             if self.disk_space.is_left_behind_by(id) {
                 return FreshnessCheck::Behind(leader, DISK_FULL);
             }

@@ -37,9 +37,11 @@ struct FirstNew {
 }
 
 impl Replica {
-    /// Starts to follow one topic, or all topics that match a pattern. If `kept` is true, a pattern skips records that
-    /// retention has deleted, instead of failing. `own` tracks the client's earlier writes, which a subscription to new
-    /// records must skip. `keys` applies only to a single topic.
+    /// Returns a cursor that follows one topic, or all topics that match a pattern.
+    ///
+    /// - `kept`: if true, a pattern's cursor skips records that retention has deleted, instead of failing.
+    /// - `own`: the client's earlier writes, which a subscription to new records must skip.
+    /// - `keys`: a key filter, which applies only to a single topic.
     pub(crate) async fn follow(
         self: &Arc<Self>,
         name: &str,
@@ -133,7 +135,8 @@ impl Replica {
     /// majority answers in time, returns the position after the last entry that this node has applied.
     async fn newest_place(&self, pattern: &Pattern, own: &OwnWrites) -> Result<LogPlace, FetchError> {
         let next_index = || self.state.read().next_index();
-        // Read this before the waits below, so that entries that are committed during the waits are not skipped.
+        // Read the log's current end before the waits below, so that entries that are committed during the waits are
+        // not skipped.
         let known = next_index();
         let Some(old) = self.start_index().await else {
             own.await_messages(self, |topic| pattern.matches(topic)).await;

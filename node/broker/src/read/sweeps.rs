@@ -1,5 +1,5 @@
-//! Waits for the end of a sweep, a deletion that takes several log entries. So the client gets its answer only when the
-//! deletion is complete.
+//! Waits for the end of a sweep, a deletion that takes several log entries. The wait ensures that the client gets its
+//! answer only when the deletion is complete.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,8 +13,11 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Waits until the committed rollups in `streams` have finished. A rollup is a NATS message that deletes older
-    /// messages. Its outcome does not say whether it started a sweep, so every stream is checked. Returns early without
-    /// an error if this node cannot catch up, because the rollup messages are already stored.
+    /// messages.
+    ///
+    /// Every stream is checked, because a rollup's outcome does not say whether it started a sweep (a deletion over
+    /// several log entries). If this node cannot catch up, returns early. That is not an error, because the rollup
+    /// messages are already stored.
     pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
         if self.await_read_index().await.is_ok() {
             let (removed, log_index) = (0, self.applied_index());

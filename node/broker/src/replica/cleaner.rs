@@ -7,9 +7,9 @@ use tokio::sync::Semaphore;
 
 /// The state that the cleaning task shares with the node's other tasks.
 pub(crate) struct Cleaner {
-    /// Keeps cleaning and erasures from overlapping. Cleaning holds this permit from the moment it reads a chunk's
-    /// records until the chunk is committed. An erasure in between would miss the chunk, whose copies of deleted
-    /// records would land later in the log and survive.
+    /// A permit that keeps cleaning and erasures from overlapping. Cleaning holds the permit from reading the records
+    /// that it copies until the chunk with the copies is committed. Without the permit, an erasure could run in
+    /// between, and the chunk would then write copies of the erased records back into the log.
     pub copy_turn: Semaphore,
     /// The log index of a cancelled erasure. Kept here when the log's format is too old to record the cancellation.
     pub cancelled: AtomicU64,

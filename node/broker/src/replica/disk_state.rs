@@ -11,7 +11,8 @@ pub(crate) struct DiskState {
     pub(crate) stalled_ms: AtomicU64,
     /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
     pub(crate) is_muted: Arc<AtomicBool>,
-    /// The last term that this node has led with a full disk, while another leader committed entries.
+    /// The last term in which this node, because its disk was full, still acted as leader while another leader
+    /// committed entries.
     pub(crate) replaced_term: AtomicU64,
 }
 

@@ -50,10 +50,10 @@ impl Replica {
     /// Returns the leader to which clients should be sent.
     pub fn leader(&self) -> Leader {
         match self.followed() {
-            // A leader that has been silent for long may have failed, so clients are not sent to it.
+            // Report a long-silent leader as unknown, so that clients are not sent to a node that may have failed.
             Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
-            // A leader that has removed itself from the cluster never hears of its successor, so its engine still
-            // claims to lead.
+            // Report no leader if this node has removed itself from the cluster. Its Raft engine still claims to lead,
+            // because the new leader never contacts a removed node.
             Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
             Leader::Own { .. } if self.disk_hangs() => Leader::Unknown,
             leader => leader,
@@ -99,8 +99,10 @@ impl Replica {
         }
     }
 
-    /// Explains a missing leader in two special cases: this node [cannot step down](Self::is_replaced), or an unreachable member
-    /// has committed entries that this node lacks. Only restored data folders cause the latter.
+    /// Returns a message that explains why there is no leader, but only in these two cases:
+    ///
+    /// - This node is a former leader that [cannot step down](Self::is_replaced).
+    /// - An unreachable member has committed entries that this node lacks. Only restored data folders cause this.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
         if self.leader() != Leader::Unknown || self.out_of_service().is_some() {
             return None;

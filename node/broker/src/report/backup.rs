@@ -15,8 +15,8 @@ use crate::{platform::runtime, replica::Replica};
 const MAX_BACKUPS: usize = 2;
 /// The node must get the read index from a majority within this time.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request for a piece waits for this node to catch up with the leader. The time is short, so that the
-/// backup can ask another node.
+/// How long a request for a backup piece waits for this node to catch up with the leader. The time is short, so that
+/// the backup tool can soon ask another node instead.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log entries in one part of the stream, in bytes. Only one part is in memory at a time.
@@ -109,8 +109,9 @@ pub(crate) async fn send(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Read the snapshot first, and only then choose the last index. Cleaning has copied the records before the
-    // snapshot's cut into chunks, and this order ensures that the backup includes those chunks.
+    // Read the snapshot first, and only then choose the last index. Records older than the snapshot's log start exist
+    // only as copies that cleaning wrote to later entries (chunks). This order ensures that the backup includes those
+    // entries.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
@@ -149,8 +150,8 @@ pub(crate) async fn piece(
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
     );
-    // Without a read index, still send the new entries that this node has applied, because they are committed. Fail
-    // only if there are no new entries.
+    // If the read index could not be confirmed, still send the new entries that this node has applied, because they are
+    // committed. In that case, fail only if there are no new entries.
     let is_confirmed = confirmed.is_ok();
     if last <= after {
         confirmed?;

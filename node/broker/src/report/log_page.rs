@@ -31,7 +31,7 @@ fn read(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
         entries: Vec::new(),
         segments: segments_around(wanted, &log.segments()),
     };
-    // An entry can have megabytes, so only one is held at a time.
+    // Read one entry at a time, because an entry can have several megabytes.
     for index in around(wanted, page.first_index..=page.last_index, PAGE_ENTRIES) {
         for stored in log.read(index, index + 1, usize::MAX)? {
             let summary = Entry::decode(stored.bytes).and_then(|entry| summary(&entry));

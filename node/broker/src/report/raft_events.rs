@@ -12,9 +12,9 @@ use crate::{
     clock::BEAT, observe::counters::count, raft::RaftState, replica::Replica, report::status::StatusBoard,
 };
 
-/// After a change of leadership, the task reacts to every change of the Raft state for up to this long, so that the
-/// election's events get exact times. This phase ends early once a leader is known and this node's log is committed.
-/// Outside the phase, the task checks once per [`BEAT`].
+/// For up to this long after a change of leadership, the task reacts to every change of the Raft state, so that the
+/// election's events get exact times. This phase ends early once a leader is known and this node's log is committed. At
+/// all other times, the task checks the state once per [`BEAT`].
 const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.

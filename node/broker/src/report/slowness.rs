@@ -79,7 +79,8 @@ pub fn timing_warnings(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarni
         let measured = format!("half of its flushes take {} ms or more", flush.as_millis());
         found.push(TimingWarning::slow("this node's disk is", measured, timings));
     }
-    // A follower does not judge round-trip times. It sends no heartbeats, so its measurements are outdated.
+    // Skip the check of round-trip times on a follower. A follower sends no heartbeats, so its measurements are
+    // outdated.
     if matches!(replica.followed(), Leader::Other { .. }) {
         return found;
     }

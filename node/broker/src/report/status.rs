@@ -155,7 +155,8 @@ impl StatusBoard {
                 applied_term: applied.applied.map_or(0, |at| at.term),
             });
         }
-        // An applied entry is committed, even if the engine has not reported the commit yet.
+        // Report a commit index of at least the applied index. An applied entry is committed, even if the engine has
+        // not reported the commit yet.
         status.commit_index = status.commit_index.max(status.applied_index);
         status.peers = self.peers(state);
         status.members = state.member_list();
@@ -225,8 +226,8 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Warn on followers too, because the leader may not know that the backup is missing. That happens if the leader
-        // joined the cluster while it ran an older release, which does not receive this information.
+        // Warn about a missing backup on followers too, because the leader may not know of the backup. A node does not
+        // receive that information if it ran an older release when it joined the cluster.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),
@@ -439,8 +440,8 @@ impl StatusSource for StatusBoard {
                 .await_read_index()
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
-            // A learner is not ready. In a rolling restart, the supervisor stops the next node as soon as this node is ready,
-            // and the cluster then needs this node's vote.
+            // Report a learner (a member without a vote) as not ready. In a rolling restart, the supervisor stops the
+            // next node as soon as this node is ready, and the cluster then needs this node's vote.
             let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;
             if voter_sets
                 .first()
@@ -495,8 +496,8 @@ impl StatusSource for StatusBoard {
     }
 }
 
-/// Returns the role to report. A leader that has given way because its disk hangs or is full is shown as a follower, although the
-/// Raft engine still considers it the leader.
+/// Returns the role to report. A leader that has stopped acting as leader, because its disk hangs or is full, is shown
+/// as a follower. The Raft engine still considers such a node the leader.
 fn role(replica: &Replica, state: RaftState<'_>) -> Role {
     match state.role() {
         Role::Leader if replica.disk.is_muted() || replica.is_replaced(state) => Role::Follower,

@@ -93,7 +93,7 @@ impl Rights {
             return false;
         };
         let granted = client.granted(used.right).0;
-        // A topic with a dot in its name cannot be a stream.
+        // Rule out a topic with a dot in its name, because a stream's name cannot contain a dot.
         let may_be_stream =
             || !used.topic.contains('.') && granted.0.iter().any(|one| can_limit(one, used.topic));
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)

@@ -23,7 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use wiber_protocol::{ids::RaftId, membership::Member};
 
-/// Maximum number of addresses in `announced` (members), and separately in `waiting` (other nodes).
+/// Maximum number of addresses in each of two maps: `announced` (members) and `waiting` (other nodes).
 const MAX_ANNOUNCED: usize = 64;
 
 /// The addresses of the other nodes, by name.
@@ -35,11 +35,11 @@ pub(crate) struct Addresses {
     hinted: Mutex<Option<Member>>,
     /// The addresses announced by nodes that are not known to be members yet.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
-    /// Whether this node runs at the address that the membership has for it. If not, it may be part of a copied
-    /// cluster, and must not connect to the original. To be safe, the flag is false until [`Self::check_own`] has
-    /// compared the addresses.
+    /// Whether this node runs at the address that the Raft membership lists for it. If not, this node may belong to a
+    /// copy of a cluster, and must not connect to the original cluster. To be safe, the flag is false until
+    /// [`Self::check_own`] has compared the addresses.
     is_at_home: AtomicBool,
-    /// Whether the addresses in `waiting` are tried, too.
+    /// Whether the addresses in `waiting`, whose nodes are not known to be members, are also tried when connecting.
     tries_noted: AtomicBool,
 }
 
@@ -57,8 +57,8 @@ impl Addresses {
         self.configured.keys()
     }
 
-    /// Returns the addresses to try for `member`, the most likely one first. The address inside `member` itself is the
-    /// one that the membership or another node gave.
+    /// Returns the addresses to try for `member`, the most likely one first. `member` itself carries the address from
+    /// the Raft membership or from another node's report.
     pub(crate) fn of(&self, member: &Member) -> Vec<Member> {
         let configured = self.configured.get(&member.name);
         let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
     }
 
-    /// A node says its address only once per connection.
+    /// A node announces its own address only once per connection, so a later hint must not overwrite that address.
     #[test]
     fn an_outdated_hint_does_not_replace_what_the_node_said() {
         let addresses = Addresses::new(&[at("n2", 2), at("n3", 3)]);

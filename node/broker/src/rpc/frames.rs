@@ -12,7 +12,7 @@ use super::local_node::LocalNode;
 use crate::observe::trace::{Trace, record_lamports};
 
 impl LocalNode {
-    /// Returns what this node says about itself on a new connection.
+    /// Returns the handshake message that describes this node on a new connection.
     pub(crate) fn hello(&self) -> Hello {
         let (cluster, raft_id) = self.identity.ids();
         Hello {

@@ -39,7 +39,8 @@ use crate::platform::transport::Transport;
 /// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
 /// change.
 pub(crate) const DISK_HANGS: &str = "the disk hangs";
-/// The text of the notice that a node sends while a large request arrives. Peers match this exact text, too.
+/// The text of the notice that a node sends while it is still receiving a large request. Peers match this exact text,
+/// so it must not change.
 pub(crate) const ARRIVING: &str = "a request is arriving";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
@@ -100,7 +101,7 @@ pub(crate) struct Connected {
     pub address: Member,
     /// A number that is different for each connection of this link.
     pub number: u64,
-    /// What the peer said about itself. `None` if it runs an old version that does not know [`Request::Hello`].
+    /// The peer's handshake message. `None` if the peer runs an old version that does not know [`Request::Hello`].
     pub hello: Option<Hello>,
 }
 
@@ -229,7 +230,8 @@ impl Link {
         self.requests.strong_count() > 1
     }
 
-    /// Remembers the address that the membership has for the peer. The next attempt to connect considers it.
+    /// Stores the address that the Raft membership lists for the peer. The next attempt to connect includes this
+    /// address among its candidates.
     pub(super) fn store_address(&self, member: &Member) {
         let mut stored = self.shared.stored.lock();
         if *stored != *member {

@@ -35,7 +35,7 @@ impl Links {
         }
     }
 
-    /// Returns what this node says about itself on a new connection.
+    /// Returns the handshake message that describes this node on a new connection.
     pub(crate) fn hello(&self) -> Hello {
         self.local.hello()
     }
@@ -77,16 +77,18 @@ impl Links {
         })
     }
 
-    /// Closes each link whose node is not needed according to `is_needed`. A link that is still in use stays open, so
-    /// that a second link to the same node is never created. With two links, the logs could be compared on one link
-    /// while the Raft engine waits for that comparison on the other.
+    /// Closes each link whose node is not needed according to `is_needed`.
+    ///
+    /// A link that is still in use stays open, so that a second link to the same node is never created. With two links,
+    /// the nodes could compare their logs on one link while the Raft engine waits in vain for that comparison on the
+    /// other.
     pub(crate) fn keep(&self, is_needed: impl Fn(&str) -> bool) {
         let mut links = self.by_name.lock();
         links.retain(|name, link| is_needed(name) || link.is_shared());
     }
 
-    /// Returns the current address of `member`: where this node is connected to it, or else where it would connect.
-    /// `None` if this node knows no address to which it may connect.
+    /// Returns the current address of `member`: the address of the open connection, or else the address that this node
+    /// would try first. `None` if this node knows no address to which it may connect.
     pub(crate) fn current(&self, member: &Member) -> Option<Member> {
         let connected = self.get(member).and_then(|link| link.connected_to());
         connected.or_else(|| self.addresses.of(member).into_iter().next())
@@ -169,7 +171,8 @@ pub(crate) mod tests {
         Links::new(Arc::new(local), Arc::new(NoNetwork), stop, addresses)
     }
 
-    /// The engine connects to a new member before the membership shows the member.
+    /// A link in use must stay open even if its node is not listed as needed, because the Raft engine connects to a new
+    /// member before the membership lists that member.
     #[tokio::test]
     async fn a_link_is_closed_only_when_nobody_uses_it() {
         let links = links();

@@ -20,8 +20,8 @@ pub(crate) struct LocalNode {
     /// A random number that identifies this process. It reveals two processes with the same Raft id, see
     /// [`Hello::run`].
     pub run: u64,
-    /// Set to the reason when another member rejects this process for running on a copy of another running node's data
-    /// folder. This node then stops.
+    /// The reason why another member has rejected this process, if one has. A member rejects a process that runs on a
+    /// copy of another running node's data folder. This node then stops.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
     /// The newest log format that this node accepts.

@@ -18,9 +18,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest log format of each node.
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// The file stores each node's format as one number: `format * PER_FORMAT`, plus 1 if the format is pinned. For a node
-/// from before log format 4, the number is instead that node's [`wiber_protocol::rpc::FRAMES`], which is what those old
-/// versions expect in the file.
+/// The file stores each node's log format as one number: `format * PER_FORMAT`, plus 1 if the format is pinned.
+///
+/// For a node older than log format 4, the file stores that node's [`wiber_protocol::rpc::FRAMES`] instead, because old
+/// versions expect that value in the file.
 const PER_FORMAT: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {
@@ -41,7 +42,7 @@ fn from_number(number: u32) -> MaxFormat {
     }
 }
 
-/// What other nodes last said about their versions.
+/// The newest log format that each other node has reported it can accept.
 #[derive(Default)]
 pub(crate) struct PeerFormats(watch::Sender<Formats>);
 

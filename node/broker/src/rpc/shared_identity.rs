@@ -27,7 +27,8 @@ struct Inner {
     formed: OnceLock<FormedCluster>,
     /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
     awaited: RwLock<Vec<Member>>,
-    /// The cluster that a founder has announced. It is stored here until discovery picks it up.
+    /// The newly formed cluster that its founding node has announced. The announcement is stored here until the
+    /// discovery task takes it.
     announced: Mutex<Option<FormedCluster>>,
     announcement: Notify,
     continues_log: bool,
@@ -87,7 +88,8 @@ impl SharedIdentity {
         })
     }
 
-    /// Passes a founder's announcement on to discovery, if this data folder is one of the founding members.
+    /// Hands the announcement of a newly formed cluster to the discovery task, if this node is one of the cluster's
+    /// founding members.
     pub(crate) fn announce(&self, formed: FormedCluster) {
         if formed.founding.members.contains_key(&self.0.raft_id) {
             *self.0.announced.lock() = Some(formed);
@@ -120,8 +122,8 @@ impl SharedIdentity {
         !self.0.awaited.read().is_empty()
     }
 
-    /// Removes the node `name`, which has joined, from the list of awaited members. So the node cannot rejoin
-    /// automatically if it is removed from the cluster later. Blocks until the change is on disk.
+    /// Removes the node `name`, which has joined, from the list of awaited members. This keeps the node from rejoining
+    /// automatically if it is later removed from the cluster. Blocks until the change is on disk.
     pub(crate) fn note_joined(&self, name: &str) -> Result<(), IdentityError> {
         let mut stored = self.0.stored.lock();
         let mut next = stored.clone();

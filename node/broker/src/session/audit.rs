@@ -17,7 +17,7 @@ use crate::{refusal::GroupRefusal, write::PublishResult};
 
 /// The audit line of a change that a writer has accepted.
 pub(super) struct Audited {
-    /// The position of the change among the writer's records.
+    /// The index of the change's record among the records that the writer submits.
     pub at: usize,
     pub entry: Entry,
     /// A clone of [`super::Memory::open_changes`]. While it exists, the session counts this change as unanswered.
@@ -87,9 +87,9 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // This session may just have deleted the topic, which the local state might not show yet. So require that all
-        // of the session's changes are answered, wait until this node has applied them, and check again that the topic
-        // exists.
+        // Do not trust the local state yet, because this session may just have deleted the topic. Require that all of
+        // the session's changes are answered, wait until this node has applied them, and then check again that the
+        // topic exists.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()

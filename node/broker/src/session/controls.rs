@@ -192,7 +192,8 @@ impl Controls {
         Ok(self.0.broker.serving()?.cancel_erasure().await?)
     }
 
-    /// While an erasure runs, returns the index up to which it deletes the log. Otherwise returns the index of the last cut.
+    /// While an erasure runs, returns the log index up to which it deletes the log. Otherwise returns the index up to
+    /// which the log's start was last deleted (the last cut).
     pub fn cleans_up_to(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving()?.erases_up_to())
     }

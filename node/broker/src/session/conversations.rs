@@ -34,7 +34,8 @@ const LOADS: usize = 5;
 /// second.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
 
-/// A page of conversations that is kept current.
+/// A watch on a person's conversations. It holds one page of the list, and updates the page when a conversation
+/// changes.
 pub struct ConversationWatch {
     session: Session,
     query: ConversationQuery,
@@ -133,7 +134,7 @@ impl Session {
     }
 }
 
-/// What the state knows of a conversation at one moment.
+/// A snapshot of a conversation's offsets, taken from the replicated state.
 struct ConversationExtent {
     origin: u64,
     log_start_offset: u64,
@@ -173,7 +174,8 @@ impl ConversationExtent {
                     .map(|marker| markers::offset_in(&marker.record.body, extent.origin)),
                 None => Some(0),
             });
-            // A marker is missing only if it was replaced meanwhile.
+            // Return if both read markers were found. Otherwise retry, because a newer marker may have replaced the
+            // missing one during the read.
             if let [Some(first), Some(second)] = read {
                 return Ok(Some((extent, [first, second])));
             }

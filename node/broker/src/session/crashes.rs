@@ -29,15 +29,15 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
-        // Catch up before the claim. A crashed job is offered only a limited number of times, and a node that is too
-        // far behind to read the job would waste an offer.
+        // Catch up with the leader before claiming. A crashed job can be claimed only a limited number of times, and a
+        // claim is wasted if this node is too far behind to read the job.
         replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) =
             self.requests().change_group(&key, WorkAction::ClaimCrash).await?
         else {
             return Ok(None);
         };
-        // This node may not have applied the dead letter of the claimed job yet.
+        // Wait for the read index again, because this node may not have applied the dead letter of the claimed job yet.
         replica
             .await_read_index()
             .await

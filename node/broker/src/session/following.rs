@@ -122,9 +122,9 @@ impl Following {
         }
     }
 
-    /// Waits for room in the output budget, and returns the next page of lines. Returns `None` when no records are left
-    /// for now. A subscription that begins with a table of current values also returns `None` once, at the end of that
-    /// table.
+    /// Waits until the memory budget for output has space, and returns the next page of lines. Returns `None` when no
+    /// records are left for now. A subscription that begins with a table of current values also returns `None` once, at
+    /// the end of that table.
     pub async fn page(
         &mut self,
         renderer: &Renderer,
@@ -154,7 +154,8 @@ impl Following {
     }
 }
 
-/// Exposing the cursor bypasses no check of rights: its public methods only report its position, and return no records.
+/// It is safe to expose the cursor without a rights check: its public methods only report its position, and return no
+/// records.
 impl Deref for Following {
     type Target = Cursor;
 

@@ -43,7 +43,8 @@ pub(in crate::read) struct PatternCursor {
     delivered: usize,
     /// The position at the last check for deleted records.
     checked_place: LogPlace,
-    /// The first entry whose deletions are not checked yet, if the client has asked for that check.
+    /// The index of the first log entry that is not yet checked for deletions of unread records. `None` unless the
+    /// client has asked to be told about such deletions.
     pub(super) unchecked_index: Option<u64>,
     pub(super) watch: PatternWatch,
 }
@@ -144,15 +145,15 @@ impl PatternCursor {
 
     /// Refills `found` with the next matching log entries, if `found` is empty. Usually returns no records.
     ///
-    /// Records that are in a chunk or not indexed bypass `found`: they are returned directly, and the cursor moves past
-    /// them. If both `found` and the result are empty, the cursor is at the end of the log.
+    /// The exception is records that are in a chunk (copied by cleaning) or not indexed. Those are returned directly,
+    /// and the cursor moves past them. If both `found` and the result are empty, the cursor is at the end of the log.
     async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         share_thread().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // Read `applied` before the watch. A matching entry notifies the watch before `applied` advances, so in this
-        // order `first_match` misses no match up to `applied`.
+        // Read `applied` first, and the watch's `first_match` second. A matching entry notifies the watch before
+        // `applied` advances, so this order guarantees that the watch has seen every match up to `applied`.
         let applied = *replica.watermarks.applied().borrow();
         let first_match = self.watch.take_first();
         if std::mem::take(&mut self.is_end) {

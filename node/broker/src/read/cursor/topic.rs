@@ -28,7 +28,8 @@ pub(in crate::read) struct TopicCursor {
     /// What a read does if the record at `next` is already deleted: true skips to the oldest stored record, false
     /// fails.
     follows_start: bool,
-    /// The log index at which the topic was created, once known. It detects that the topic was recreated.
+    /// The log index at which the topic was created, once known. A read compares this index to detect that the topic
+    /// was deleted and created again.
     created_index: Option<u64>,
     /// For `SUBSCRIBE --table`: the current values of the keys that must still be delivered before any new records.
     pub table: Option<TableRest>,
@@ -149,8 +150,8 @@ impl TopicCursor {
         Query {
             limit: PAGE_RECORDS as u64,
             keys: self.keys.as_ref().map(|followed| &followed.keys),
-            // `created_index` lets the read detect that the topic was deleted and created again. Omit it at offset 1,
-            // which is also the right position in the new topic.
+            // Pass `created_index`, so that the read fails if the topic was deleted and created again. A cursor at
+            // offset 1 needs no such check, because offset 1 is also the right position in the new topic.
             created_index: self.created_index.filter(|_| self.next > 1),
             ..Query::new(&self.topic, start(self.next))
         }

@@ -16,8 +16,8 @@ use crate::replica::Replica;
 const MAX_SUSPECTS: usize = 16;
 
 impl Replica {
-    /// Returns whether the entries from `*unchecked` on may have deleted matching records after `place`. Moves `unchecked` to the
-    /// end of the log.
+    /// Returns whether matching records after `place` may have been deleted by a log entry at or after the index
+    /// `*unchecked`. Then moves `unchecked` to the end of the log.
     pub(in crate::read) async fn misses_deleted(
         &self,
         pattern: &Pattern,
@@ -32,7 +32,7 @@ impl Replica {
         let mut suspects = BTreeSet::new();
         let is_listed = {
             let state = self.state.read();
-            // The rest of an unfinished entry is checked next time.
+            // If an entry is only partly applied, stop before that entry, so that the next call checks it again.
             let end = state.next_index() - u64::from(state.is_walking());
             let from = std::mem::replace(unchecked, end).max(place.next_index);
             if place.lamport >= state.lamport {
@@ -59,7 +59,7 @@ impl Replica {
             return true;
         }
         for topic in suspects {
-            // If the read fails, a loss cannot be ruled out.
+            // Treat a failed read as a loss of records, because a loss cannot be ruled out.
             if !self.begins_by(&topic, place.lamport).await.unwrap_or(false) {
                 return true;
             }

@@ -11,10 +11,10 @@ use wiber_state::{
 use super::{Committed, FetchError, damaged, expand_each, hot};
 use crate::{read::live::LiveReader, replica::Replica};
 
-/// Where the index cannot find the matches, the log is scanned. One step of the scan reads this many bytes.
+/// The number of bytes that one step of a log scan reads. The log is scanned where the index cannot find the matches.
 const SCAN_BYTES: usize = 128 << 10;
-/// One step of a log scan stops decoding entries once it has this many records. Any records that do not fit into the
-/// reader's page would have to be read again for the next page.
+/// One step of a log scan stops decoding entries once it has this many records. Decoding more would be wasted: records
+/// that do not fit into the reader's page are read again for the next page.
 const SCAN_RECORDS: usize = 512;
 
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
@@ -51,10 +51,11 @@ impl LogPlace {
 
 impl Replica {
     /// Finds the next matching records after `place`, in up to `limit` log entries. Moves `place` past the addresses
-    /// without such records.
+    /// that have no matching records.
     ///
-    /// # Errors Returns [`FetchError::OutOfRange`] if retention may have deleted records that the reader needs. The
-    /// error's bounds are Lamport times, not offsets.
+    /// # Errors
+    /// Returns [`FetchError::OutOfRange`] if retention may have deleted records that the reader needs. The error's
+    /// bounds are Lamport times, not offsets.
     pub(crate) async fn matching(
         &self,
         pattern: &Pattern,

@@ -39,7 +39,8 @@ pub(super) struct Page {
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
     pub collector: Option<Box<MatchCollector>>,
-    /// Set if the page may use this index's locators. A text search may not.
+    /// The index whose locators (files with each record's position) this page may use. `None` if the page must read
+    /// whole entries, as a text search does.
     pub index: Option<Arc<Index>>,
 }
 
@@ -60,8 +61,8 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    /// Guesses whether other readers will want the other records in `source`. Returns true if at most `FEW_RECORDS` are
-    /// unread, and either `source` is a chunk or a nearby entry is cached.
+    /// Guesses whether other readers will want the other records in `source`. Returns true only if at most
+    /// `FEW_RECORDS` records are unread. In addition, `source` must be a chunk, or a nearby entry must be cached.
     pub(super) fn has_neighbours(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
@@ -200,8 +201,10 @@ impl Page {
         Ok(())
     }
 
-    /// In a text search, skips all records of `entry` if its bytes do not contain the text. Returns whether they were
-    /// skipped. `next`, the position of the following entry, gives the offset to skip to; without it, nothing is
+    /// In a text search, skips all records of `entry` if the entry's bytes do not contain the text. Returns whether the
+    /// records were skipped.
+    ///
+    /// `next` is the position of the following entry, and gives the offset to skip to. If `next` is `None`, nothing is
     /// skipped.
     fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((collector, next)) = self.collector.as_mut().zip(next) else {

@@ -70,8 +70,9 @@ impl Replica {
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // Records from before the log's cut survive only in chunks, so search there if `lamport` is that old. Read the
-        // cut only after `entry_after`, because the log may be cut during that call.
+        // If `lamport` is older than the log's first remaining entry (the cut), search the chunks, which hold the only
+        // copies of such old records. Look up the cut after calling `entry_after`, because the log may be cut during
+        // that call.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
             place.next_index = older.map_or(0, |older| older.log_id.index);

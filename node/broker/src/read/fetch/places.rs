@@ -28,8 +28,8 @@ impl Replica {
         }
     }
 
-    /// Returns the [`EntryNote`] of the log entry `log_index`, or of the oldest remaining entry if retention deleted
-    /// that one. `Ok(Err(lamport))` means that the entry does not exist yet. Then `lamport` is the newest record's
+    /// Returns the [`EntryNote`] of the log entry `log_index`. If retention deleted that entry, returns the note of the
+    /// oldest remaining entry. If the entry does not exist yet, returns `Ok(Err(lamport))` with the newest record's
     /// Lamport time.
     pub(super) async fn note(&self, log_index: u64) -> io::Result<Result<EntryNote, u64>> {
         loop {

@@ -1,5 +1,7 @@
-//! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them.
-//! `deletions.rs` handles all other deletions separately, because one topic's settings must not end a subscription to many
+//! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them. Such
+//! a loss ends the subscription.
+//!
+//! All other deletions are handled in `deletions.rs`, because one topic's settings must not end a subscription to many
 //! topics.
 
 use wiber_protocol::pattern::Pattern;

@@ -4,9 +4,9 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// An election is attributed to an outage if the leader has been silent for this many election timeouts. A node first
-/// asks for votes much sooner: after the leader's lease plus one timeout. So a silence this long means that earlier
-/// elections found no majority.
+/// If the leader has been silent for this many election timeouts, the log message gives an outage as the election's
+/// cause. A node first asks for votes much sooner, after the leader's lease plus one timeout. So such a long silence
+/// means that earlier elections found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.

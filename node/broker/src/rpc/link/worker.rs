@@ -243,8 +243,8 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
 
 async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // A peer that sent no hello is either an old version or shutting down. So wait for its first answer before
-    // recording it as an old version.
+    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. To tell the two apart,
+    // record the peer as an old version only after it has answered a request.
     let mut without_hello = shared
         .connected
         .lock()

@@ -1,5 +1,5 @@
-//! Writes the keys of the hidden topics for read markers and removed users. Each write expects the key's previous record, so a
-//! late or repeated write cannot undo a newer one.
+//! Writes to the hidden topics that store read markers and removed users, one record per key. A write succeeds only if
+//! the key's current record is the expected one, so a late or repeated write cannot undo a newer write.
 
 use wiber_protocol::{
     conversation::MARKERS_FORMAT,
@@ -29,7 +29,7 @@ pub(super) const ATTEMPTS: usize = 16;
 pub enum NotStored {
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// An operator must act first. The text says how.
+    /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
     /// The change may have been stored. It is safe to try again.

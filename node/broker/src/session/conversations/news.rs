@@ -1,4 +1,5 @@
-//! Tells a gateway of the changes in all conversations and of removed users. So one connection serves all of a gateway's users.
+//! Reports changes of all conversations, and removals of users, to a gateway. The reports cover all users, so a gateway
+//! needs only one connection for them.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::{
     session::{ReadError, Session},
 };
 
-/// How long a request waits for news. The next request checks again that this node is current.
+/// How long a request waits for changes before it returns none. Each new request checks again that this node has caught
+/// up with the leader.
 const WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -47,8 +49,8 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // The state can be one entry ahead of the news. So use the state's applied index only until this process has announced
-    // its first entry.
+    // Prefer the index that was last announced to watchers, because the state's applied index can be one entry ahead of
+    // the recorded news. Fall back to the state's index only while this process has announced no entry.
     let (loaded, announced) = (replica.applied_index(), *replica.watermarks.applied().borrow());
     let applied = if announced == 0 { loaded } else { announced };
     let mut page = replica.watermarks.conversations.page(after.log_index, applied);

@@ -15,7 +15,8 @@ use crate::{
     session::{ReadError, Session},
 };
 
-/// An old removal is never discarded to make room for a new one, because a token's lifetime has no limit.
+/// The hidden topic of user removals. When the topic is full, old removals are never discarded for new ones, because
+/// the tokens that a removal blocks may never expire.
 const REMOVALS: HiddenTopic = HiddenTopic {
     name: REMOVALS_TOPIC,
     share_of_tracked: 20,
@@ -42,7 +43,8 @@ pub(super) async fn load(replica: &Replica, key: String) -> Result<(Removal, Opt
         if let Some(at_ms) = body.and_then(|body| body.parse().ok()) {
             return Ok((Removal { key, at_ms }, found));
         }
-        // The record is missing only if it was replaced meanwhile.
+        // The record was not found, so retry: a newer removal may have replaced it during the read. Fail if the same
+        // offset is missing twice.
         if missed.replace(offset) == found {
             return Err(std::io::Error::other("the removal of a user is missing from the log").into());
         }

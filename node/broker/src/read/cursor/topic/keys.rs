@@ -18,7 +18,8 @@ use crate::{
 pub(crate) struct FollowedKeys {
     pub keys: Keys,
     pub watch: PatternWatch,
-    /// Whether the last read has reached the end of the topic. Then `watch` knows the next wanted offset.
+    /// Whether the last read has reached the end of the topic. If so, `watch` stores the offset of the next record with
+    /// a matching key.
     pub is_at_end: bool,
 }
 

@@ -9,9 +9,10 @@ use crate::{
     replica::Replica,
 };
 
-/// Maximum number of records that are selected at once; the selection takes 128 KiB. A larger table is selected in
-/// steps. If a key is overwritten before its step runs, the table omits that key. The client then gets the new value
-/// among the records after the `LIVE` line.
+/// Maximum number of a table's records that are selected at once; such a selection takes 128 KiB.
+///
+/// A larger table is selected in steps. If a key is overwritten before its step runs, the table omits that key. The
+/// client then gets the new value with the new records, which follow the `LIVE` line.
 const SELECTED_RECORDS: u64 = 4_096;
 
 /// The part of a table that is not delivered yet.
