@@ -127,7 +127,7 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// Returns an error that the page itself has found, so it has no status.
+    /// Creates an error that the page detected itself. The error has no HTTP status.
     pub fn new(detail: String) -> Self {
         Self { detail, status: None }
     }

@@ -42,7 +42,7 @@ pub struct PageFiles {
     pub script_and_wasm: Option<(String, String)>,
 }
 
-/// The start of a document's head. Its script calls the wasm file's function `entry`.
+/// Renders the start of a document's `<head>`. Its script calls the function named `entry` in the wasm file.
 fn head_links(files: &PageFiles, entry: &str) -> AnyView {
     let hydration = files.script_and_wasm.as_ref().map(|(script, wasm)| {
         let (script, wasm) = (prefixed(script), prefixed(wasm));

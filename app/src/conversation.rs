@@ -111,7 +111,7 @@ fn unavailable_reason(live: Live) -> Option<String> {
     (!may_be_asked).then(|| "No node of the cluster answers yet.".to_owned())
 }
 
-/// What a conversation knows of the messenger around it.
+/// The context that the messenger (the Messages page) passes to a conversation that it embeds.
 #[derive(Clone, Copy)]
 pub struct MessengerContext {
     /// Distinguishes the two seats (one person's view of the messenger) that a page can show.
@@ -125,7 +125,7 @@ pub struct MessengerContext {
     pub sorted_href: Memo<String>,
 }
 
-/// Notes that `person` has read `topic` up to `offset`.
+/// Stores that `person` has read `topic` up to `offset`.
 pub async fn mark_read(topic: &str, person: &str, offset: u64) -> Result<(), ApiError> {
     #[derive(serde::Serialize)]
     struct Marker<'a> {
@@ -288,7 +288,8 @@ fn in_messenger(context: Context) -> String {
     prefixed(&format!("/messages{}", query.unwrap_or_default()))
 }
 
-/// Replaces the message form if sending here would split two people's history across two topics.
+/// Renders a link to `sorted`, the topic that the two people normally share. The link replaces the message form,
+/// because sending here would split their history across two topics.
 fn elsewhere(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
     let href = context.seat.map_or_else(

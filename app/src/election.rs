@@ -148,7 +148,8 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
 
 fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
     let figure = move || {
-        // The story must be read first: see `Player::position`.
+        // Read the story before `player.current`, or the effect could miss a change of the story. See
+        // `Player::position`.
         fan::draw(&story.get(), player.current.get(), player.dwell_ms.get())
     };
     let key = explained_text(

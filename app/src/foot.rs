@@ -50,7 +50,8 @@ pub fn Foot() -> impl IntoView {
             .find_map(|node| node.status.as_ref()?.cluster_id.map(|id| id.to_string()))
     });
     let left_out = memo(move || live.nodes().iter().map(|node| node.rpcs_left_out).sum::<u64>());
-    // A function pointer lets this call share its wasm code with the one in `share_prefix`.
+    // Use a function pointer instead of a closure, so that this call and the call in `share_prefix` compile to the same
+    // wasm code.
     let commit: fn() -> String = || {
         use_context()
             .map_or("", |GatewayCommit(commit)| commit)

@@ -41,7 +41,7 @@ pub fn GoalsPage() -> impl IntoView {
         open.get()
             .map_or_else(overview, |open| untrack(|| scene::scene(open)))
     };
-    // The link that opened the scene is gone, or far below it.
+    // Move the focus to the heading, because the link that opened the scene is gone or far below the scene.
     Effect::new(move |before: Option<()>| {
         open.track();
         if before.is_some() {

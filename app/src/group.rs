@@ -68,7 +68,7 @@ pub fn use_groups(topic: Memo<String>) -> Groups {
 }
 
 impl Groups {
-    /// Returns whether the topic is known to be no NATS stream.
+    /// Returns true if the topic is known not to be a NATS stream.
     pub fn is_plain_topic(self) -> bool {
         self.read(|topic| topic.is_detailed && topic.nats_subjects.is_none())
     }
@@ -77,13 +77,13 @@ impl Groups {
         self.read(|topic| topic.group_count == 0)
     }
 
-    /// Returns the page of the topic's queue, or an empty text if it is no queue.
+    /// Returns the link to the page of the topic's queue, or an empty string if the topic is not a queue.
     pub fn queue_href(self) -> String {
         let is_queue = self.names().iter().any(|name| name == QUEUE_GROUP);
         crate::ui::parts::text_if(is_queue, pages::queue(&self.topic.get()))
     }
 
-    /// Returns the page of a message's job, or an empty text if it has none.
+    /// Returns the link to the page of a message's job, or an empty string if the message has no job page.
     pub fn job_href(self, offset: u64) -> String {
         let has_page = self.has_records.get() && !self.queue_href().is_empty();
         crate::ui::parts::text_if(has_page, pages::job_at(&self.topic.get(), offset))
@@ -92,7 +92,7 @@ impl Groups {
     fn load(topic: Memo<String>, only: Option<Memo<String>>) -> Self {
         let report = rest::load(Refresh::Seconds(1), move || {
             let (topic, only) = (topic.get(), only.map(|name| name.get()));
-            // The names are empty while the router leaves the page.
+            // Request nothing if a name is empty, which happens while the router leaves the page.
             if topic.is_empty() || only.as_deref() == Some("") {
                 return String::new();
             }
@@ -123,7 +123,7 @@ impl Groups {
         }
     }
 
-    /// Returns the default value while there is no report.
+    /// Calls `read` with the report. Returns the default value while there is no report.
     fn read<T: Default>(self, read: impl FnOnce(&TopicGroups) -> T) -> T {
         self.report.read(read)
     }
@@ -154,7 +154,8 @@ struct Group {
 }
 
 impl Group {
-    /// Returns the default value while the report lacks this group.
+    /// Calls `read` with the topic's report and this group's part of it. Returns the default value while the report
+    /// lacks this group.
     fn read<T: Default>(self, read: impl FnOnce(&TopicGroups, &GroupReport) -> T) -> T {
         let name = self.name.get();
         self.all.read(|topic| {

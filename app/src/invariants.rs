@@ -1,4 +1,4 @@
-//! The invariant lights. The checks run in the gateway (`server/src/invariants`).
+//! The status lights of the invariant checks. The checks run in the gateway (`server/src/invariants`).
 
 use leptos::prelude::*;
 use wiber_api::{

@@ -48,7 +48,8 @@ pub fn JobPage() -> impl IntoView {
                     id: parameter(&location.search.read(), "id"),
                     serial: parameter(&location.search.read(), "serial").parse().ok(),
                 },
-                // The URL changes before the next page replaces this one.
+                // Keep the old address when leaving the page, because the URL changes before the next page replaces
+                // this one.
                 _ => old.cloned().unwrap_or_default(),
             },
         );

@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// A table with more rows updates its texts only when its jobs change, because each clock tick would recompute all its
-/// cells.
+/// Up to this many rows, a table updates its texts on each clock tick. A larger table updates them only when its jobs
+/// change, because each tick would recompute all its cells.
 const TICKING_ROWS: usize = 30;
 const COLUMNS: Columns = &[
     ("job-name", "job"),
@@ -30,7 +30,7 @@ const COLUMNS: Columns = &[
     ("acts", "actions"),
 ];
 
-/// One row.
+/// One row of the job table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Listed {
     pub queue: String,
@@ -106,7 +106,7 @@ impl Listed {
     }
 }
 
-/// Returns what to call a job. The role `look` gets no id.
+/// Returns the title of a job. For users with the role `look`, the job has no id to show.
 pub(crate) fn title(job: &JobRecord) -> String {
     match &job.name {
         Some(name) => name.clone(),
@@ -162,7 +162,8 @@ fn when(job: &JobRecord, clock: Clock) -> Option<String> {
     })
 }
 
-/// Shows `nothing` if there are no jobs. `act` gets the verb of a pressed action, and its row.
+/// Renders the table, or the text `nothing` if there are no jobs. When the user presses an action button, `act` is
+/// called with the action's verb and the row.
 pub(crate) fn table(
     jobs: Memo<Vec<Listed>>,
     shows_queue: bool,

@@ -1,7 +1,7 @@
 //! HTML and SVG as text, for figures that would be slow or large as views.
 //!
-//! Only [`markup!`] and string literals make tags. Every other text is escaped on its way in, and [`shown`] and
-//! [`append_to`] are the only ways into the page.
+//! Only [`markup!`] and string literals can create tags. All other text is escaped when it is inserted. Markup reaches
+//! the page only through [`shown`] and [`append_to`].
 
 use std::{
     borrow::Cow,
@@ -44,7 +44,7 @@ impl Markup {
         let _ = write!(self.0, "{}", Inserted(part));
     }
 
-    /// Replaces each line feed.
+    /// Returns a copy in which each line feed is replaced by `end`.
     #[must_use]
     pub fn with_line_ends(&self, end: &Self) -> Self {
         Self(self.0.replace('\n', &end.0))

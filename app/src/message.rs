@@ -43,7 +43,7 @@ const NO_MESSAGE_YET: [&str; 2] = [
 
 #[component]
 pub fn MessagePage() -> impl IntoView {
-    // The router's own parameters are decoded twice.
+    // Parse the raw query string, because the router decodes its own parameters twice.
     let search = use_location().search;
     let query = memo(move || {
         let pair = |name| {

@@ -1,4 +1,4 @@
-//! The users of an application on this gateway, and why the gateway has refused them.
+//! Shows an application's end users on this gateway, and the reasons why the gateway refused users.
 
 use leptos::prelude::*;
 use wiber_api::{

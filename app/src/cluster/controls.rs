@@ -194,7 +194,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
                             event.prevent_default();
                             stop.dispatch(());
                             if let Some(question) = document().get_element_by_id("stop-all") {
-                                // A popover closes when its attribute changes.
+                                // Close the confirmation popover by removing and restoring its `popover` attribute.
                                 _ = question.remove_attribute("popover").and(question.set_attribute("popover", "auto"));
                             }
                         }

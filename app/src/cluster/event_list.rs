@@ -49,8 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns `wanted` with at most one new line, meaning a line that is not in `drawn`. If the two lists have no line in
-/// common, returns all of `wanted`.
+/// Returns `wanted` without its new lines, except for one. A line is new if it is not in `drawn`. If the two lists have
+/// no line in common, returns all of `wanted`.
 fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;
@@ -59,8 +59,9 @@ fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     wanted
 }
 
-/// Follows `wanted` one new line at a time, all before the next repaint. If `For` gets several new lines at once, it
-/// takes the lines below them out of the document for a moment, and they lose the focus and the text selection.
+/// Returns a memo that catches up with `wanted` by adding one line per update, all before the next repaint. If Leptos'
+/// `For` got several new lines at once, it would briefly detach the lines below them, which would lose the focus and
+/// the text selection.
 fn line_by_line(wanted: Memo<Vec<Line>>) -> Memo<Vec<Line>> {
     let again = ArcTrigger::new();
     Memo::new(move |drawn: Option<&Vec<Line>>| {
@@ -100,7 +101,7 @@ fn split_at_names<'a>(text: &'a str, names: &[String]) -> Vec<(&'a str, bool)> {
 pub fn EventList() -> impl IntoView {
     let live = use_live();
     let lines = memo(move || lines(live.cluster_events().into()));
-    // A jump in a recording can bring a hundred lines.
+    // In a recording, add all new lines at once, because a jump in time can bring a hundred lines.
     let drawn_lines = if is_past() { lines } else { line_by_line(lines) };
     let draw = |line: Line| match line {
         Line::Term(term) => heading(term),
@@ -173,7 +174,8 @@ fn event_row(event: &ClusterEvent) -> AnyView {
 mod tests {
     use super::*;
 
-    /// Lists events that are given as their sort key and their term, in the order of their arrival.
+    /// Returns the event list as text. Each item of `events` is an event's sort key and its term, in the order of
+    /// arrival.
     fn listed(events: &[(i64, u64)]) -> String {
         let events = events.iter().zip(1..).map(|(&(order, term), seq)| ClusterEvent {
             seq,

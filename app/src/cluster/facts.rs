@@ -44,7 +44,7 @@ fn is_too_fast(last_before: i64, since_ms: i64, last: i64, now_ms: i64) -> bool 
 
 impl ClusterSignals {
     pub fn of(live: Live) -> Self {
-        // All values share one copy of the nodes.
+        // Copy the nodes once, and compute all values below from that copy.
         let nodes = memo(move || live.nodes());
         let summary = memo(move || ClusterSummary::of_nodes(&nodes.read()));
         let axis = memo(move || Axis::of(&nodes.read()));

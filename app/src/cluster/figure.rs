@@ -138,7 +138,7 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
 
 type Drawn = Memo<Option<(Axis, NodeStatus)>>;
 
-/// Returns the entries that the node has last discarded while this figure was shown.
+/// Returns the log entries that the node most recently discarded, if that happened while this figure was shown.
 fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
     let seen = StoredValue::new((NodeStatus::default(), None));
     memo(move || {
@@ -258,7 +258,7 @@ fn UpperMarks(drawn: Drawn, replaced: Memo<Option<Entries>>) -> impl IntoView {
         Some((axis, status)) => marks::upper_marks(axis, status, replaced.get()),
         None => Vec::new(),
     });
-    // One element for each follower, so that none is created or removed while the match indexes move.
+    // Keep one element for each follower, so that no element is created or removed while the match indexes move.
     let slots = memo(move || match &*drawn.read() {
         Some((_, status)) if status.role == Role::Leader => status.peers.len(),
         _ => 1,

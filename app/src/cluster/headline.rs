@@ -46,7 +46,7 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
         }
     }
     for voter in &summary.verdict.voters {
-        // The rows and the notes above show why a node is absent.
+        // Leave absent nodes out, because the node rows and the notes above already say why they are absent.
         if let Some(trouble) = voter.trouble.filter(|trouble| *trouble != Trouble::Absent) {
             headline.explanation += &[" ", &voter.id, " ", trouble.words(), "."].concat();
         }

@@ -132,7 +132,8 @@ fn MemberLine(id: String, facts: ClusterSignals) -> impl IntoView {
     .into_any()
 }
 
-/// The form that adds a member, also in place of another one. The request lasts until the new member has its vote.
+/// The form that adds a member, or replaces an existing member. The request stays open until the new member has become
+/// a voter.
 #[component]
 fn AddForm(names: Memo<Vec<String>>, facts: ClusterSignals) -> impl IntoView {
     let (id, replaces) = (NodeRef::<html::Input>::new(), NodeRef::<html::Select>::new());

@@ -130,8 +130,8 @@ fn trouble(href: String, text: String) -> AnyView {
     view! { <a class="alarm" href=link_now(href)>{text}</a> }.into_any()
 }
 
-/// Why running nodes take no part in the cluster, and then the warnings of the live members: differences between the
-/// configuration and the committed membership, and full disks.
+/// Lists the warnings. First it says why any running node takes no part in the cluster. Then it shows the live members'
+/// own warnings: differences between the configuration and the committed membership, and full disks.
 #[component]
 fn Warnings(facts: ClusterSignals) -> impl IntoView {
     let live = use_live();

@@ -94,7 +94,8 @@ pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView
     .into_any()
 }
 
-/// Lists the node's injected faults, with a link to the fault studio. The role already says that a node is frozen.
+/// Lists the node's injected faults, with a link to the fault studio. A freeze is left out, because the node's role
+/// already shows it.
 fn fault_note(node: Memo<NodeView>) -> AnyView {
     let text = memo(move || {
         let mut faults = node.with(injected::faults_of);
@@ -154,7 +155,8 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
             details.push(("term", status.term.to_string()));
             details.push(match &status.voted_for {
                 Some(id) if *id == node.id => ("voted", "for itself".to_owned()),
-                // A node also stores a leader as its vote if it missed the election or voted for another candidate.
+                // Say "follows" instead of "voted for", because a node stores the leader as its vote even if it missed
+                // the election or voted for another candidate.
                 Some(id) if status.leader.as_ref() == Some(id) => ("follows", id.clone()),
                 Some(id) => ("voted", format!("for {id}")),
                 None => ("voted", "for nobody".to_owned()),

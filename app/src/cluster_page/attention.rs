@@ -24,7 +24,7 @@ use crate::{
 };
 
 const SHOWN_ITEMS: usize = 3;
-/// The page shows the age of the numbers only once they are this old.
+/// The page shows how old the attention report is only once the report is at least this old.
 const TOLD_AGE_MS: u64 = 10_000;
 
 fn items(attention: &Attention) -> Markup {

@@ -27,10 +27,11 @@ mod observer {
     use wasm_bindgen::{JsCast, closure::Closure};
     use web_sys::{HtmlElement, IntersectionObserver, IntersectionObserverEntry, IntersectionObserverInit};
 
-    /// Less than the gap between the first screen and the first dock.
+    /// A dock counts as near the viewport within this margin. The margin is smaller than the gap between the first
+    /// screen and the first dock.
     const NEAR: &str = "24px";
 
-    /// Observes an element until it is dropped.
+    /// Observes an element's intersection with the viewport until this value is dropped.
     pub(super) struct Observer {
         inner: IntersectionObserver,
         _callback: Closure<dyn Fn(js_sys::Array)>,

@@ -1,4 +1,5 @@
-//! Removes purged, replaced and expired messages from an open conversation. Its socket only tells of new messages.
+//! Removes purged, replaced and expired messages from an open conversation. The conversation's WebSocket reports only
+//! new messages.
 
 use gloo_timers::future::TimeoutFuture;
 use leptos::{logging::warn, prelude::*, task::spawn_local};
@@ -42,7 +43,8 @@ pub(super) fn watch(context: Context) {
     let gaps = StoredValue::new(0);
     let is_waiting = StoredValue::new(false);
     Effect::new(move |before: Option<()>| {
-        // `track` alone would not compute the memo, which would then never change.
+        // Read the memo to subscribe to it. `track` alone would not compute the memo, and an uncomputed memo never
+        // notifies.
         committed.with(|_| ());
         if before.is_none() || is_waiting.get_value() {
             return;
@@ -85,7 +87,8 @@ async fn look(context: Context, gaps: StoredValue<u64>) -> Option<()> {
         }
         listed.log_start_offset
     } else {
-        // The list may come from a node that lags. This route asks a majority.
+        // Confirm that the topic is gone with a route that asks a majority, because the topic list may come from a node
+        // that lags.
         let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", encoded(&convo))).await;
         (answer.err()?.status == Some(404)).then_some(end)?
     };

@@ -107,7 +107,8 @@ pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
     }
 }
 
-/// Rewords the error of one attempt. "Not published" is true only of that attempt: an earlier one may have succeeded.
+/// Rewords the error of one send attempt: "Not published" becomes "Last attempt", because an earlier attempt may have
+/// succeeded.
 fn attempt_failure(error: &str) -> String {
     let error = error.split(" To retry ").next().unwrap_or(error);
     error.replacen("Not published:", "Last attempt:", 1)

@@ -48,11 +48,11 @@ struct TopicFrame {
 
 #[derive(Deserialize)]
 struct Gap {
-    /// Present if the topic began at offset 1 again.
+    /// Set if the topic's offsets have restarted at 1.
     detail: Option<String>,
 }
 
-/// The cluster and the log index to which the transcript's offsets refer, once a socket has named them.
+/// The cluster and the log index to which the transcript's offsets refer. `None` until a WebSocket has reported them.
 type Origin = StoredValue<Option<(String, u64)>>;
 
 #[derive(Deserialize)]
@@ -232,7 +232,7 @@ pub(super) fn send_draft(context: Context) {
         Some(Ok(())) => {
             context.draft.set(String::new());
             context.send_error.set(None);
-            // A paused page would not show the message.
+            // End the pause, because a paused page would not show the new message.
             if context.live.paused_untracked() {
                 context.live.set_paused(false);
             }
@@ -302,7 +302,7 @@ async fn send_kept(key: &str, convo: &str) {
 
 async fn send(message: Outgoing, convo: &str, context: Context) {
     let id = message.message_id;
-    // The messenger already marks every message that it shows as read.
+    // Move the read marker only outside the messenger. The messenger already marks every message that it shows as read.
     let answer = attempt(convo, &id, message.sender, message.text, context.seat.is_none()).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.acknowledged(&id, &status, now_us()),
@@ -311,7 +311,8 @@ async fn send(message: Outgoing, convo: &str, context: Context) {
     });
 }
 
-/// Publishes a message once, and returns the node's answer. With `marks`, it then moves the sender's read marker.
+/// Makes one attempt to publish a message, and returns the node's answer. If `marks` is true, it then moves the
+/// sender's read marker.
 async fn attempt(
     convo: &str,
     id: &str,

@@ -88,7 +88,8 @@ fn follow_newest(
     lines: Memo<Vec<Line>>,
     is_at_end: RwSignal<bool>,
 ) {
-    // A phone's keyboard can hide the newest message, and scrolling the page can bring it into sight.
+    // Check again on resize and scroll: a phone's keyboard can hide the newest message, and scrolling the page can
+    // reveal it.
     for event in ["resize", "scroll"] {
         let listener = window_event_listener_untyped(event, move |_| is_at_end.notify());
         on_cleanup(move || listener.remove());
@@ -106,7 +107,7 @@ fn follow_newest(
                 _ => 0,
             };
             let seat = context.seat.filter(|_| !context.live.hidden());
-            // The new lines are on the page in the next frame.
+            // Wait for the next animation frame, because only then are the new lines on the page.
             request_animation_frame(move || {
                 list.set_scroll_top(list.scroll_height());
                 if let Some(seat) = seat.filter(|_| ends_in_sight(&list)) {

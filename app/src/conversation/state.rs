@@ -15,7 +15,8 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 
 use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, Unconfirmed, read_status};
 
-/// Maximum number of stored messages that the page keeps, besides those that the user has scrolled back to. Beyond that, the oldest message is dropped.
+/// Maximum number of stored messages that the page keeps. Messages that the user loaded by scrolling back do not count.
+/// Beyond the limit, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;
 /// Maximum number of messages in the outbox. While the outbox is full, new messages are rejected.
 pub const OUTBOX_KEPT: usize = 100;

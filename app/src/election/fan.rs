@@ -17,8 +17,8 @@ fn lane_y(place: usize) -> f64 {
     48.0 + 30.0 * real(place)
 }
 
-/// Draws the figure with the step at `current` selected. While the replay plays, `dwell_ms` is the time for which that
-/// step stays.
+/// Draws the figure with the step at `current` selected. While the replay plays, `dwell_ms` is how long that step is
+/// shown.
 pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>) -> Markup {
     let Some(now) = story.steps.get(current) else {
         return Markup::default();

@@ -14,9 +14,9 @@ use crate::{
 };
 
 const SLOWDOWN: u64 = 100;
-/// A step stays at least this long, so that its sentence can be read.
+/// A step is shown for at least this long, so that the user can read its sentence.
 const MIN_DWELL_MS: u64 = 4_000;
-/// A step stays at most this long: a hundred times the longest election timeout on a LAN.
+/// A step is shown for at most this long: a hundred times the longest election timeout on a LAN.
 const MAX_DWELL_MS: u64 = 45_000;
 
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub(super) struct Player {
     replace_query: Callback<String>,
 }
 
-/// Returns for how long a step stays, or `None` for the last step.
+/// Returns how long the step at `index` is shown, or `None` for the last step.
 fn dwell_ms(story: &ElectionStory, index: usize) -> Option<u64> {
     let real_us = story.steps.get(index + 1)?.at_us.min(story.took_us) - story.steps[index].at_us;
     Some((real_us.max(0).unsigned_abs() * SLOWDOWN / 1_000).clamp(MIN_DWELL_MS, MAX_DWELL_MS))
@@ -88,8 +88,10 @@ impl Player {
         self.story.read().steps.len()
     }
 
-    /// Returns the index of the shown step and the number of steps. Reads the story first: an effect that first reads
-    /// `current` misses a change of the story that leaves `current` equal.
+    /// Returns the index of the shown step and the number of steps.
+    ///
+    /// Reads the story before `current`. An effect that reads `current` first would miss a change of the story if
+    /// `current` keeps its value.
     fn position(self) -> (usize, usize) {
         let count = self.count();
         (self.current.get(), count)

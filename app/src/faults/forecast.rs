@@ -8,7 +8,8 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::model::{Model, PublishForecast};
 
-/// The smallest clock error for which the forecast promises that the clock is outvoted. It is far beyond the tolerance.
+/// From this clock error on, the forecast says that the other nodes will outvote the clock. The value is far beyond
+/// their tolerance.
 const CLEARLY_FALSE_MS: i32 = 2_000;
 
 /// Returns why `fault` cannot be set now.

@@ -6,7 +6,8 @@
 use wiber_api::{injected, node_state::ClusterSummary, sort::sort_by_key, view::NodeView};
 use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
 
-/// The round-trip packet loss, in percent, at which a leader starts to regularly get no answers for a whole lease.
+/// From this round-trip packet loss on, in percent, a leader regularly gets no answer for the whole duration of its
+/// lease.
 const HEAVY_LOSS: i32 = 15;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +38,8 @@ pub(super) enum PublishForecast<'a> {
     },
     /// The answers of a majority arrive, but too late for the leader's timeouts.
     Unstable,
-    /// Only the `candidates` reach a majority. `is_late` if one of them still hears the old leader.
+    /// Only the `candidates` reach a majority. `is_late` is true if a candidate still receives the old leader's
+    /// heartbeats.
     Election { candidates: Vec<&'a str>, is_late: bool },
     /// No node reaches a majority.
     Stops,

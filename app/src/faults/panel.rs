@@ -147,7 +147,7 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             studio.set(&fault);
         }
     };
-    // A memo, because an effect would miss a change of the model that leaves `request` equal.
+    // Use a memo, because an effect would miss a change of the model if `request` keeps its value.
     let outlook = memo(move || match request.get() {
         Ok(fault) => forecast::of_fault(&studio.model.read(), &fault),
         Err(obstacle) => obstacle,

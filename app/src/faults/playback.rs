@@ -72,7 +72,7 @@ fn summary(playback: &Playback) -> String {
         .iter()
         .filter_map(|publish| publish.took_ms)
         .collect();
-    // Positive numbers have the same order as their bits.
+    // Sort the floats by their bits, which gives the numeric order for positive numbers.
     sort_by_key(&mut times, |time| time.to_bits());
     let spread = times.last().map(|slowest| {
         format!(

@@ -12,12 +12,12 @@ use wiber_protocol::status::{
 
 use super::{forecast, model::Model};
 
-/// The length of a scenario.
+/// The duration of a built-in scenario.
 pub(super) const SECONDS: u64 = 12;
-/// Slow enough to see, and fast enough that a node does not warn about its disk.
+/// The flush delay of a slow disk. It is long enough to see, and short enough that a node does not warn about its disk.
 pub(super) const SLOW_DISK_MS: i32 = 120;
 
-/// A scenario, and what it breaks in words.
+/// A scenario, with a description of what it breaks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DescribedScenario {
     pub(super) scenario: Scenario,
@@ -34,7 +34,8 @@ fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> Descri
     DescribedScenario { scenario, breaks }
 }
 
-/// Builds a scenario from arbitrary faults. Their forecast becomes the text that says what to watch for.
+/// Builds a scenario from arbitrary faults. The forecast for the faults becomes the scenario's "what to watch for"
+/// text.
 pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> DescribedScenario {
     let breaks = match &faults[..] {
         [first, rest @ ..] if rest.len() > 2 => format!(
@@ -66,7 +67,7 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     if voters.len() >= model.majority() {
         return with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
     }
-    // Every running node is needed for a majority.
+    // The cluster needs every running node for a majority, so each scenario has a single fault on one node.
     let of_one =
         |title, kind, node, amount| with_forecast(model, title, vec![Fault::new(kind, node, None, amount)]);
     vec![

@@ -1,4 +1,5 @@
-//! The ways to partition a cluster into two sides, and the cuts that make each partition. Pure.
+//! Lists the possible partitions of a cluster into two sides, and the link cuts that create each partition. Pure
+//! functions.
 
 use wiber_protocol::status::{Fault, FaultKind};
 
@@ -21,7 +22,7 @@ pub(super) fn smaller_sides(nodes: &[String]) -> Vec<Vec<String>> {
         sides.extend(later.map(|place| [&side[..], &[place]].concat()));
         next += 1;
     }
-    // Of two equal halves, the one with the first node stands for the partition.
+    // A partition into two equal halves would be listed twice. Keep only the half that contains the first node.
     let distinct = sides[1..]
         .iter()
         .filter(|side| side.len() * 2 < nodes.len() || side[0] == 0);

@@ -47,7 +47,7 @@ pub(super) struct Studio {
     pub(super) selection: Memo<Selection>,
     pub(super) playback: Memo<Option<Playback>>,
     pub(super) is_playing: Memo<bool>,
-    /// Why the user can change nothing now.
+    /// The reason why the user cannot change faults now; `None` if the user can.
     pub(super) lock: Memo<Option<&'static str>>,
     /// The error of the newest request.
     pub(super) error: RwSignal<Option<ApiError>>,
@@ -61,7 +61,7 @@ impl Studio {
         let report = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
         let playback = memo(move || report.value.get()?.playback);
         let is_playing = memo(move || playback.read().as_ref().is_some_and(|playback| !playback.is_over));
-        // The model may have changed because another user started a scenario.
+        // Reload the report whenever the model changes, because another user may have started a scenario.
         Effect::new(move |before: Option<()>| {
             model.track();
             if is_playing.get() {
@@ -122,7 +122,8 @@ impl Studio {
     /// all cuts.
     pub(super) fn cut_off(self, side: &[String]) {
         let mut model = self.model.get_untracked();
-        // The end of a running scenario would heal a part of the partition.
+        // If a scenario with faults is running, heal it first. Otherwise its end would heal a part of the new
+        // partition.
         let heals_first = self
             .playback
             .get_untracked()

@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct Goal {
     pub name: &'static str,
     pub place: Place,
-    /// What to do there, and what to watch.
+    /// Tells the user what to do at the goal's place, and what to watch for.
     pub how: &'static str,
 }
 

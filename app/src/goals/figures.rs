@@ -1,4 +1,4 @@
-//! Draws the steps and the findings of a run. Pure.
+//! Draws the steps and the findings of one run of a scene. Pure functions.
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, WINDOWS_MS},
@@ -11,7 +11,8 @@ use crate::{
     ui::parts::text_if,
 };
 
-/// The positions of the three orders in percent of the width, and the distance of two messages in pixels.
+/// The x positions of the three columns (the order at origin, arrival and delivery), in percent of the width. `ROW_PX`
+/// is the distance between two messages.
 const COLUMNS: [usize; 3] = [11, 50, 87];
 const ROW_PX: usize = 54;
 
@@ -35,7 +36,7 @@ pub(super) fn steps(run: Option<&SceneRun>) -> Markup {
     markup!("<ol>{}</ol>", items.collect::<Markup>())
 }
 
-/// `window` selects one of the subscribers, if the scene had any.
+/// Draws the findings of a run. If the scene had subscribers, the index `window` selects one of them.
 pub(super) fn findings(findings: &SceneFindings, window: usize) -> Markup {
     let mut html = Markup::default();
     if !findings.fetched.is_empty() {

@@ -1,4 +1,4 @@
-//! The one button of a scene. It starts the nodes, switches faults on, or plays, whichever comes next.
+//! The single button of a scene. It starts the nodes, enables faults, or plays the scene, whichever is needed next.
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
@@ -29,7 +29,7 @@ enum OfferedAction {
     Nothing,
 }
 
-/// Returns what the button does now, and a sentence about that.
+/// Returns the action that the button offers now, and a sentence that describes the action.
 fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool) -> (OfferedAction, String) {
     let cast = match Cast::of(scene, nodes, chosen) {
         Ok(cast) => cast,
@@ -79,7 +79,7 @@ async fn accept(
             runs.value.try_set(Some(
                 rest::send("POST", "/api/goals", Some(Body::json(&request))).await?,
             ));
-            // This drops the answer of an older request that is still on its way.
+            // Reload, which also discards the answer to any older request that is still in flight.
             runs.reload();
         }
         OfferedAction::Nothing => {}
@@ -124,7 +124,8 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
         ));
     };
     let press = move |event: leptos::ev::MouseEvent| {
-        // A double click on "Start the nodes" must not kill a node.
+        // Ignore the second click of a double click, so that a double click on "Start the nodes" does not also kill a
+        // node.
         if event.detail() <= 1 && !asks() && !is_off() {
             act();
         }

@@ -24,7 +24,8 @@ use crate::{
     },
 };
 
-/// The position in [`WINDOWS_MS`] of a window that is wider than the scene's short delay, and narrower than its long one.
+/// The slider's initial position in [`WINDOWS_MS`]. That window is longer than the scene's short delay, and shorter
+/// than its long delay.
 const FIRST_WINDOW: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {

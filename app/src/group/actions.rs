@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Selects jobs. An empty text selects all.
+/// A filter that selects jobs. An empty text matches all jobs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Filter {
     pub state: JobState,
@@ -69,7 +69,7 @@ pub(super) fn all_of(count: u64, state: &str) -> String {
     }
 }
 
-/// Returns the verbs for the jobs of a state.
+/// Returns the actions that are offered for jobs in `state`.
 pub(super) fn verbs(state: JobState, is_queue: bool) -> &'static [&'static str] {
     match state {
         JobState::Waiting | JobState::Running => &["cancel"],
@@ -94,7 +94,8 @@ struct Counted {
     skipped: u64,
 }
 
-/// Jobs that are published or die after `until_ms` are spared, because the user has not seen them.
+/// Sends the action in `request`. Leaves out jobs that were published or died after `until_ms`, because the user has
+/// not seen them.
 pub(super) async fn send(group_path: String, request: Request, until_ms: i64) -> Result<String, ApiError> {
     let (verb, mut all) = (request.verb, Counted::default());
     let told = move |count| match (verb, count) {
@@ -133,8 +134,8 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
-        // This also skips the dead letters of an earlier topic with the same name, and unparks keys whose dead letters were
-        // deleted.
+        // Redrive all dead jobs with the group's `all` request. That request also skips the dead letters of an earlier
+        // topic with the same name, and unparks keys whose dead letters were deleted.
         Chosen::Matching(filter)
             if verb == "redrive"
                 && filter
@@ -226,7 +227,7 @@ async fn count(group_path: String, chosen: Chosen, until_ms: i64) -> Result<Stri
     Ok(format!("at least {}", jobs(count)))
 }
 
-/// The actions of a board, one at a time.
+/// The state of the job actions on a group's page. Only one action runs at a time.
 #[derive(Clone, Copy)]
 pub(super) struct Actions {
     group: Group,
@@ -248,7 +249,7 @@ impl Actions {
     }
 
     pub(super) fn request(self, request: Request) {
-        // The page's figures are up to a second old.
+        // Add a second to the report's time, because the report that the page shows can be that old.
         let until_ms = self.group.all.read(|topic| topic.at_ms) + 1_000;
         if matches!(request.verb, "cancel" | "drop") {
             self.operation.result.set(None);
@@ -301,7 +302,7 @@ impl Actions {
         });
     }
 
-    /// The line with the question, or with the last result.
+    /// Renders the confirmation question, or the result of the last action.
     pub(super) fn view(self) -> AnyView {
         let words = move |words: fn(&Request) -> String| {
             move || {

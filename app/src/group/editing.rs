@@ -36,7 +36,7 @@ struct Published {
     duplicate: bool,
 }
 
-/// `edited` has the offsets of the job and of its dead letter.
+/// Renders the form. `edited` holds the offsets of the job and of its dead letter.
 pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions: Actions) -> AnyView {
     let topic_path = group.text(|_, group| format!("/api/topics/{}", encoded(&group.dead_topic)));
     let page = rest::load::<Page>(Refresh::Never, move || {

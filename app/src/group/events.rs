@@ -44,7 +44,7 @@ fn sentence(event: &GroupEvent) -> String {
     }
 }
 
-/// Tells where the messages of the member that `left` went.
+/// Describes where the messages of a departed member went. `left` is the event of its departure.
 pub(super) fn loss(group: &GroupReport, left: &GroupEvent) -> String {
     if group.summary.group == QUEUE_GROUP {
         return format!("A worker left while it held {}.", jobs(left.count));

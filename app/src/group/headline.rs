@@ -19,16 +19,17 @@ use crate::ui::{
     values::{label, shown},
 };
 
-/// Details from the page's other requests that supplement a group's report. Each field is empty until it is known.
+/// Details that supplement a group's report, loaded by the page's other requests. Each field is empty until it is
+/// known.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Causes {
     /// The most common error.
     pub error: String,
-    /// The id of the job that each `Harm` refers to.
+    /// For each kind of problem (`Harm`), the id of the job that has the problem.
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
-    /// Whether the user has the buttons that the advice names.
+    /// Whether the user's role may use the buttons that the advice mentions.
     pub may_operate: bool,
 }
 
@@ -59,7 +60,7 @@ pub fn trouble(groups: Groups) -> Option<String> {
     })
 }
 
-/// Returns the group's progress with the report's counts, which are newer.
+/// Returns the group's progress, updated with the newer job counts from the group's report.
 fn progress(group: &GroupReport) -> Progress {
     let mut progress = group.summary.progress().into_owned();
     if let Some(counts) = group.counts.filter(|_| progress.harms.is_empty()) {
@@ -188,7 +189,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
-    // The jobs that such a headline names get no further attempt.
+    // Dead, parked and lost jobs get no further attempt, so a headline about them does not announce the next attempt.
     let has_ended = matches!(of.harms.first(), Some(Harm::Dead | Harm::Parked | Harm::Lost));
     let next = of
         .next_attempt_in_ms

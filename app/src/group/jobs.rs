@@ -57,7 +57,7 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     )
 }
 
-/// Returns the state whose jobs tell most about the group.
+/// Returns the job state that is most informative about the group.
 pub(super) fn telling_state(group: &GroupReport) -> JobState {
     let first = match group.summary.progress().harms.first() {
         Some(Harm::Lost) => JobState::Lost,
@@ -141,7 +141,8 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
     };
     // The buttons must not appear to act on a filter that is typed but not applied yet.
     let is_applied = move || typed.read().trim() == filter.read().find;
-    // A parked job whose dead letter is deleted is counted, but not listed.
+    // Check the count as well as the list, because a parked job whose dead letter was deleted is counted but not
+    // listed.
     let has_jobs = move || {
         list.read(|list| !list.jobs.is_empty())
             || (!is_filtered() && group.read(|_, group| count_of(group, filter.read().state)) > 0)

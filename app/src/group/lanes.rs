@@ -154,7 +154,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             },
             0,
         );
-        // The lane's counts are on a later page of the list.
+        // If the lane is on a later page of the list, its counts are not loaded and are shown as "?".
         let is_unknown = list.next_after.as_ref().is_some_and(|last| name > last);
         let count = |count| {
             Markup::of(&if is_unknown {

@@ -27,7 +27,8 @@ pub(super) struct Story {
     published_ms: i64,
 }
 
-/// The times of steps come from another clock than the time of a message.
+/// The tolerance for comparing the time of a step with the time of its message. The two times come from different
+/// clocks.
 const CLOCK_SLACK_MS: i64 = 1_000;
 
 fn record(topic: &str, offset: u64) -> Markup {
@@ -120,8 +121,8 @@ impl Story {
         }
     }
 
-    /// Returns `None` while the message waits for its key. In that case, its recorded steps date from before the group was
-    /// moved back.
+    /// Returns the kind of the message's last step in `group`. Returns `None` while the message waits for an earlier
+    /// message with its key, because its recorded steps then date from before the group was moved back.
     pub(super) fn last_step(self, group: &str) -> Option<Kind> {
         let life = self.life.value.read();
         let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;
@@ -165,7 +166,7 @@ impl Story {
     }
 }
 
-/// What the groups remember of a message that is deleted, such as a finished job of a work queue.
+/// Shows the history that the groups still have of a deleted message, such as a finished job of a work queue.
 pub fn past(groups: Groups, offset: u64) -> AnyView {
     let story = Story::load(groups, offset, 0);
     let told = memo(move || {

@@ -14,10 +14,10 @@ use crate::{
 
 /// Maximum number of rows. Members that joined later are only counted.
 const MAX_ROWS: usize = 100;
-/// The acknowledgement timeout is drawn in this many steps.
+/// The figure divides the acknowledgement timeout into this many steps.
 const STEPS: u64 = 40;
 
-/// Returns why the report has no members and events, if it cannot have any.
+/// If the report cannot list members and events, returns the reason.
 pub(super) fn unknown_reason(topic: &TopicGroups, group: &GroupReport) -> Option<&'static str> {
     if group.summary.members.is_none() {
         Some("Unknown: only a leader knows this, and none answers.")

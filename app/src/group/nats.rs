@@ -16,7 +16,7 @@ use super::{
 };
 use crate::ui::parts::{drawing, paragraph, section, setting_ms, span, text_if};
 
-/// A sentence names this many subjects, and counts the rest.
+/// A sentence lists at most this many subjects, and gives the number of the others.
 const MAX_NAMED_SUBJECTS: usize = 4;
 
 fn subjects(all: &[String]) -> String {
@@ -30,7 +30,7 @@ fn subjects(all: &[String]) -> String {
     )
 }
 
-/// Returns a sentence that begins with a space if the topic is a stream, and otherwise nothing.
+/// If the topic is a NATS stream, returns a sentence about it, with a leading space. Otherwise returns an empty string.
 pub fn stream_note(groups: Groups) -> String {
     groups.read(|topic| match &topic.nats_subjects {
         Some(all) => format!(" It is a NATS stream for the {}.", subjects(all)),

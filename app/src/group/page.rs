@@ -48,7 +48,7 @@ use crate::{
     workers::QueueWorkers,
 };
 
-/// The headline has this many characters of an error.
+/// The headline shows at most this many characters of an error.
 const ERROR_CHARS: usize = 90;
 
 #[component]
@@ -102,7 +102,7 @@ fn names_in(path: &str) -> [String; 2] {
     .map(str::to_owned)
 }
 
-/// Loads the id of the job that `harm` refers to. The id is empty for a user with the role `look`.
+/// Loads the id of the job that has the problem `harm`. The id is empty for a user with the role `look`.
 fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
     let offset = memo(move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
@@ -115,7 +115,7 @@ fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
         offset.get().map(path).unwrap_or_default()
     });
     memo(move || {
-        // The answer for the previous job stays until the next one arrives.
+        // Check the offset, because `outline` keeps the previous job until the next answer arrives.
         outline.read(|of| {
             of.job
                 .as_ref()
@@ -149,7 +149,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
             let has_others = count(&most) < all;
-            // The job that the headline names may have a different error than the most common one.
+            // Omit the most common error if the job that the headline names may have a different error.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             (count(&most) > 0 && !is_doubtful)
@@ -173,7 +173,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
     })
 }
 
-/// Replaces the dismissed harms of the group at `path`.
+/// Replaces the list of problems (`harms`) that the user has dismissed for the group at `path`.
 pub(super) async fn dismiss(path: String, harms: Vec<Harm>) -> Result<String, ApiError> {
     let words: Vec<_> = harms.into_iter().map(Harm::word).collect();
     let body = Body::json(&json!({ "harms": words.join(",") }));
@@ -296,7 +296,7 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
     .into_any()
 }
 
-/// The parts of a queue whose jobs have records.
+/// Renders the page's sections for a queue whose jobs have records.
 fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions) -> AnyView {
     let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
     let figures = load_figures(topic.get());

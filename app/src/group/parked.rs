@@ -45,8 +45,8 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
         record.headers.get("dead-topic")?,
         record.headers.get("dead-group")?,
     );
-    // The offset is valid only in the group's own dead-letter topic, not in a copy of that topic. An overlong topic name is
-    // shortened and has a hash after a `~`.
+    // Offer the button only in the group's own dead-letter topic, because the offset is not valid in a copy of that
+    // topic. An overlong topic name is shortened and ends in `~` and a hash.
     let own = format!("dead.{topic}.{group}");
     if record.topic != own
         && record

@@ -5,7 +5,7 @@ use wiber_protocol::group_report::OffsetRange;
 
 use crate::ui::parts::text_if;
 
-/// A sentence names this many ranges of offsets, and counts the rest.
+/// A sentence lists at most this many ranges of offsets, and gives the number of the remaining offsets.
 const MAX_NAMED_RANGES: usize = 4;
 
 /// Names `count` offsets, which begin with `ranges`: `offsets 1–4, 7 and 12 more`.

@@ -71,7 +71,7 @@ impl Board {
     }
 }
 
-/// Empty while the router leaves the page.
+/// Returns the API path of the queue, followed by `rest`. Returns an empty string while the router leaves the page.
 fn api_path(group: Group, rest: &str) -> String {
     let name = group.all.topic.get();
     text_if(!name.is_empty(), format!("/api/queues/{}{rest}", encoded(&name)))

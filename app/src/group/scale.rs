@@ -42,7 +42,7 @@ impl Scale {
         self.end - self.start
     }
 
-    /// Returns the left edge of a message in percent.
+    /// Returns the x position of the left edge of the message at `offset`, in percent.
     pub(super) fn x(self, offset: u64) -> f64 {
         position(self.end.saturating_sub(offset), self.span())
     }

@@ -31,11 +31,12 @@ pub(super) enum State {
     Dead,
     /// The filter of a NATS consumer leaves the message out.
     Filtered,
-    /// The nodes tell no details.
+    /// The nodes report no details about the message.
     Unknown,
 }
 
-/// Only the newest dead letters are listed.
+/// Returns whether the message at `offset` may be a dead letter that the report omits. The report lists only the newest
+/// dead letters.
 fn may_be_unlisted_letter(group: &GroupReport, offset: u64) -> bool {
     let mut listed = group
         .dead

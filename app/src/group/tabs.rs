@@ -6,7 +6,7 @@ use wiber_protocol::job::JobStatus;
 
 use crate::ui::parts::relation;
 
-/// Returns whether a count of jobs in this state is bad news.
+/// Returns whether jobs in this state indicate a problem.
 pub(crate) fn is_bad(state: JobStatus) -> bool {
     matches!(state, JobStatus::Retrying | JobStatus::Dead | JobStatus::Lost)
 }

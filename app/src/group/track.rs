@@ -52,7 +52,7 @@ pub(super) fn listed_count(group: &GroupReport) -> u64 {
 pub(super) fn pending_count(group: &GroupReport) -> u64 {
     match &group.nats {
         Some(consumer) => consumer.pending,
-        // The report may list only the oldest ones.
+        // Use the job counts if they are higher, because the report may list only the oldest pending messages.
         None => listed_count(group).max(group.counts.map_or(0, |counts| counts.running + counts.retrying)),
     }
 }

@@ -32,7 +32,8 @@ impl Form {
     }
 }
 
-/// Says what a retry or a cancellation has done. The job may have moved on since the page showed it.
+/// Returns the message that reports a retry or a cancellation. The job's state may have changed since the page showed
+/// it.
 pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError> {
     let state = answer.state.map_or("gone", JobStatus::word);
     match (answer.count, answer.skipped) {
@@ -62,8 +63,8 @@ pub(super) struct Actions {
     job: Job,
     open: RwSignal<Option<Form>>,
     operation: Operation,
-    /// The job's `LastStart` at the time of the last action. Set only if the action's result message is outdated once that
-    /// value changes.
+    /// The job's `LastStart` at the time of the last action. When the job's current value differs, the action's result
+    /// message is outdated. `None` if the message does not expire.
     noted_at: RwSignal<Option<LastStart>>,
 }
 

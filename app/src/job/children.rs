@@ -1,4 +1,5 @@
-//! The children of a job: one join at a time, counted by state, and listed in pages of ten.
+//! Shows the children of a job, counted by state and listed in pages of ten. It shows one join (the children of one
+//! call of the parent) at a time.
 
 use leptos::prelude::*;
 use wiber_api::{bidi::isolated, job_page::ListedChildren, words::grouped};
@@ -143,7 +144,8 @@ fn listing(job: Job) -> AnyView {
             .unwrap_or_default()
     });
     let list = rest::load::<ListedChildren>(Refresh::Never, move || choice.get().path(job));
-    // Ended children no longer change, so their results are not read again and again.
+    // Reload the list only while children are open or the counts have changed. Ended children no longer change, so
+    // their results need no further reads.
     Effect::new(move |listed: Option<ChildCounts>| {
         let (is_due, now) = (live.seconds_shown().is_multiple_of(2), counts.get_untracked());
         let listed = listed.unwrap_or(now);

@@ -37,7 +37,7 @@ pub(super) fn formatted(content: &Content, name: &str, download: &str) -> Markup
     let cut = text_if(is_cut, format!("the first {} of ", bytes(content.shown_bytes())));
     markup!(
         r#"<pre class="is-{kind}" tabindex=0>{}{body}</pre><p class=job-size>{kind}, {cut}{} <a href="{download}" rel=external download>download the {name}</a></p>"#,
-        // HTML drops a line feed at the start of this element.
+        // Insert an extra line feed, because HTML drops the first line feed of this element.
         "\n", bytes(content.size_bytes); kind, body, cut, download, name
     )
 }

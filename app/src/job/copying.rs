@@ -88,7 +88,7 @@ impl Draft {
             .collect()
     }
 
-    /// Returns the address of the copy.
+    /// Enqueues the copy, and returns its address.
     pub(super) fn send(self) -> impl Future<Output = Result<Address, ApiError>> {
         let (address, cancels, seed) = (self.job.address.get(), self.cancels.get(), self.seed.get_value());
         let content_type = self.job.texts.read(|texts| texts.job.content_type.clone());
@@ -96,7 +96,8 @@ impl Draft {
         let text = texts.map(|(old, typed)| edited(&old, &typed, content_type.as_deref()));
         async move {
             let text = text.transpose()?;
-            // Pressing the button again after a lost answer repeats the id, and so stores no second copy.
+            // Derive the id from a hash, so that pressing the button again after a lost answer sends the same id and
+            // stores no second copy.
             let print = BuildHasherDefault::<DefaultHasher>::new().hash_one((address.serial, seed, &text));
             let body = json!({ "new_id": format!("copy-{print:016x}"), "text": text, "replaces": cancels });
             let copy: Enqueued = address.post("again", body).await?;

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The headline has this many characters of an error.
+/// The headline shows at most this many characters of an error.
 const CAUSE_CHARS: usize = 90;
 
 /// The headline is the job's title, `verb` and `rest`.
@@ -54,7 +54,7 @@ impl HeadlineParts {
     }
 }
 
-/// The headline while the newest answer has no job.
+/// Returns the headline for when the newest answer contains no job.
 pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool) -> HeadlineParts {
     let kept =
         markup!("An ended job stays for its queue’s <code>keep_done</code>, or as long as its result.");
@@ -92,8 +92,8 @@ pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clo
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // A job's own attempt limit is stored in its message. The role `look` cannot read the message, and a done job's message
-    // may be deleted.
+    // Show no attempt limit for the role `look` or for a done job. A job's own limit is stored in its message, which
+    // `look` cannot read, and which may be deleted once the job is done.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
@@ -173,7 +173,7 @@ pub(super) fn worker(attempt: &Attempt) -> Markup {
         .collect()
 }
 
-/// Returns the cause of the last attempt's end, with a colon before it. An earlier attempt's error is never blamed.
+/// Returns why the last attempt ended, with a leading colon. Never falls back to the error of an earlier attempt.
 fn because(job: &JobRecord) -> String {
     let last = job.attempts.last();
     let (error, kind) = last.map_or((&job.error, &job.error_kind), |last| {
@@ -324,7 +324,7 @@ fn sleeping(job: &JobRecord, clock: Clock) -> HeadlineParts {
     told("waits", rest, markup!("{dead}{held}"; dead, held)).and(Some(asleep))
 }
 
-/// Adds links to the node's words about a child.
+/// If the node's explanation `words` is about a child job, adds links to the child and its queue.
 fn linked(words: &str) -> Markup {
     let parts: Vec<_> = words.splitn(6, ' ').collect();
     let ["the", "child", id, "in", queue, cause] = parts[..] else {

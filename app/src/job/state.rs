@@ -1,4 +1,5 @@
-//! Loads a job, and joins its outline and its texts into one record.
+//! Loads a job. The job's outline (its state) and its texts (data, result and errors) are loaded separately, and merged
+//! into one record.
 
 use leptos::prelude::*;
 use serde::de::DeserializeOwned;
@@ -151,7 +152,8 @@ fn news(job: &JobRecord) -> (bool, Option<i64>) {
     (job.state.has_ended(), told.and_then(|attempt| attempt.ended_ms))
 }
 
-/// The texts can be older than the outline, so an error is matched to its attempt.
+/// Merges `texts` into the outline `job`. The texts can be older than the outline, so each error is matched to its
+/// attempt.
 pub(super) fn joined(mut job: JobRecord, texts: Option<&JobTexts>) -> JobRecord {
     let Some(mut whole) = texts.map(|texts| texts.job.clone()) else {
         return job;

@@ -129,7 +129,7 @@ pub(super) fn waterfall(job: Job) -> AnyView {
         update(&mut lines.write_value(), &all);
         keys.set(all.0.iter().map(|row| row.key.clone()).collect());
     };
-    // The server runs no effects.
+    // Call `follow` once directly, because the server runs no effects.
     follow();
     Effect::new(follow);
     let rows = each_name(memo(move || keys.get()), move |key| {

@@ -23,7 +23,8 @@ use crate::{
 };
 
 const KEPT_ROWS: usize = 20;
-/// A tail of topics ends after this many frames, because the browser would buffer a flood without limit.
+/// A tail of topics stops after this many WebSocket frames, because the browser would buffer a flood of frames without
+/// limit.
 const MAX_FRAMES: usize = 5_000;
 
 #[derive(Deserialize)]
@@ -65,7 +66,7 @@ impl Tail {
         rows.truncate(KEPT_ROWS);
     }
 
-    /// Returns why the tail has ended.
+    /// Follows the NATS subjects that match `pattern`. Returns the reason why the tail ended.
     async fn of_subjects(self, pattern: String) -> String {
         let request = NatsTail {
             session: js_sys::Math::random().to_bits() >> 16,

@@ -102,7 +102,7 @@ impl Axis {
         })
     }
 
-    /// Widens the bars if all logs are as short as in a lesson.
+    /// Shrinks the window, which widens the bars, if all logs have fewer than `ZOOMED_WINDOW` entries, as in a lesson.
     #[must_use]
     pub fn zoomed(mut self) -> Self {
         if signed(self.last) < ZOOMED_WINDOW {

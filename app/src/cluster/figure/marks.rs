@@ -106,8 +106,9 @@ pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) 
     marks
 }
 
-/// Returns the marks above a leader's bars: a line at each follower's match index. Only one line has a label (it
-/// also names a second line), so that a leader's row is as high as a follower's. Empty if the node is not the leader.
+/// Returns the marks above a leader's bars: a line at each follower's match index. Only one line gets a label, so that
+/// a leader's row is as high as a follower's. With two lines, that label names both. Empty if the node is not the
+/// leader.
 fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     if status.role != Role::Leader {
         return Vec::new();
@@ -134,7 +135,7 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
         })
         .collect();
     place_labels(marks.iter_mut());
-    // The label that would be nearest to the bars crosses no other line.
+    // Sort by row to find the label to keep: the label in the row nearest to the bars crosses no other line.
     sort_by_key(&mut marks, |mark| mark.row);
     if let Some((first, others)) = marks.split_first_mut() {
         if let [other] = others {

@@ -1,4 +1,4 @@
-//! The ribbon below the bars of a log, which names the term of each entry. Pure.
+//! Draws the ribbon below the bars of a log, which names the term of each entry. Pure functions.
 
 use wiber_api::log_match::{Entries, terms};
 use wiber_protocol::status::NodeStatus;

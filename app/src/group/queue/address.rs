@@ -16,12 +16,12 @@ pub(super) struct Address {
     /// A kind of error.
     pub kind: String,
     pub find: String,
-    /// Where the page begins.
+    /// The cursor at which this page of the list begins.
     pub next: String,
 }
 
 impl Address {
-    /// An empty query selects the `usual` state.
+    /// Parses a query string. An empty query selects the default state, `usual`.
     pub(super) fn parse(query: &str, usual: Option<JobStatus>) -> Self {
         let [state, name, key, lane, kind, find, next] =
             ["state", "name", "key", "lane", "kind", "find", "next"].map(|key| parameter(query, key));

@@ -50,7 +50,8 @@ fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
             passed.set(Some((board.address.get_untracked(), next)));
         }
     });
-    // A new job may appear in the range that the search has already scanned.
+    // Restart the search when the job count changes, because a new job may appear in the range that was already
+    // scanned.
     let count = memo(move || (!is_costly.get()).then(|| board.count()));
     Effect::watch(
         move || (count.track(), board.address.track()),
@@ -103,7 +104,7 @@ pub(super) fn list(board: Board) -> AnyView {
         }
     };
     let jobs: Memo<Vec<Listed>> = memo(move || {
-        // The answer for the previous tab stays until the next one arrives.
+        // Filter by state, because `page` keeps the previous tab's jobs until the next answer arrives.
         let state = board.address.read().state;
         let is_wanted = |job: &&JobRecord| state.is_none_or(|state| state == job.state);
         page().read(|page| page.jobs.iter().filter(is_wanted).map(listed).collect())

@@ -66,7 +66,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
     // The buttons must not appear to act on a filter that is typed but not applied yet.
     let is_applied = move || typed.read().trim() == address.read().find.trim();
     let remark = memo(move || {
-        // The field shows the search text.
+        // Leave the search text out of the description, because the input field already shows it.
         let rest = Address {
             find: String::new(),
             ..address.get()

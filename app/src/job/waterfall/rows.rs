@@ -36,7 +36,7 @@ pub(in crate::job) struct Row {
     pub colour: &'static str,
     pub times: Range<i64>,
     pub is_open: bool,
-    /// The place of the step in the record, if it can have a value.
+    /// The index of the step in the job record, if the step can have a value.
     pub value: Option<usize>,
 }
 
@@ -85,7 +85,8 @@ fn idle_row(name: &str, times: Range<i64>, is_open: bool) -> Row {
     }
 }
 
-/// Returns one row for many steps. It gives the longest duration, which is what a reader looks for.
+/// Returns one row that summarizes many steps. The row shows the longest duration, because users look for the slow
+/// step.
 fn skipped_row(steps: &[Row]) -> Option<Row> {
     let slowest = steps.iter().map(|step| step.times.end - step.times.start).max()?;
     Some(Row {
@@ -116,7 +117,8 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     let first_ms = job.attempts.first().map(|first| first.started_ms);
     let before = match job.offset.map(serial_at) {
         None => "delayed",
-        // A job keeps the serial that it got while it was delayed.
+        // If the job's serial differs from this one, the job was delayed: it keeps the serial that it got while
+        // delayed.
         serial if serial != job.serial => "delayed, then in the queue",
         _ => "in the queue",
     };
@@ -151,7 +153,7 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     if first_ms.is_some() && matches!(job.state, JobStatus::Waiting | JobStatus::Retrying) {
         rows.push(idle_row("since then", last_ms..end_ms, true));
     }
-    // The times come from several clocks.
+    // Make sure that no row ends before it starts, because the times come from several clocks.
     for row in &mut rows {
         row.times.end = row.times.end.max(row.times.start);
     }
@@ -167,7 +169,8 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     if let Some(row) = rows.get(skipped.clone()).and_then(skipped_row) {
         rows.splice(skipped, [row]);
     }
-    // A step's start is computed from its end, so the step can appear to start just before its attempt or the previous step.
+    // Sort steps by their end. A step's start is computed from its end, so a step can appear to start just before its
+    // attempt or the previous step.
     rows.sort_by_key(|row| {
         if row.kind == Kind::Step {
             row.times.end

@@ -17,7 +17,7 @@ pub(in crate::job) struct Scale {
 }
 
 impl Scale {
-    /// `work` is sorted by its starts, and lies within `whole`.
+    /// Creates the scale. `work` must be sorted by start time, and lie within `whole`.
     pub(in crate::job) fn new(whole: Range<i64>, work: &[Range<i64>]) -> Self {
         let (mut folds, mut reached) = (Vec::new(), whole.start);
         for busy in work.iter().chain([&(whole.end..whole.end)]) {
@@ -46,7 +46,7 @@ impl Scale {
         real(at_ms - self.whole.start) - saved.sum::<f64>()
     }
 
-    /// Returns the place of a time, from 0 to 100.
+    /// Returns the position of a time on the axis, from 0 to 100.
     pub(in crate::job) fn percent(&self, at_ms: i64) -> f64 {
         (100.0 * self.drawn_ms(at_ms) / self.drawn_ms(self.whole.end).max(0.1)).clamp(0.0, 100.0)
     }
