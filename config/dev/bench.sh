@@ -16,7 +16,7 @@ bench() {
   esac
 }
 
-# Not a `step`: its figures are its output, and Ctrl-C must reach it.
+# Not run through `step`, because the figures must go straight to the terminal, and Ctrl-C must reach the benchmark.
 bench_suite() {
   build_release
   if has npm; then

@@ -2,7 +2,7 @@
 # Builds the programs, the packages and the manual.
 
 programs=$root/target/debug
-# The three programs that the tests from outside use.
+# The folder of the three programs that the black-box tests run.
 binaries=${WIBER_BINARIES:-$programs}
 export WIBER_BINARIES=$binaries
 
@@ -17,7 +17,7 @@ build_programs() {
 
 cargo_programs() { cargo build $locked --bin wiber --bin wiber-node --bin wiber-gateway --example hello; }
 
-# The build of `cargo install`, for measurements.
+# Builds the programs as `cargo install` does, for measurements.
 build_release() {
   need_rust
   step release "Building the three programs for speed (14 to 27 minutes the first time on two cores)" cargo build --release $locked -p wiber
@@ -32,7 +32,8 @@ package() {
   find_old_glibc
   if has npm; then need_npm node/sdk; fi
   if has_python_3_11; then need_package_tools; fi
-  # The wheel claims this version. By default, C code would be compiled for the newest macOS.
+  # Compile for macOS 11.0, the version that the wheel declares. By default, C code would be compiled for the newest
+  # macOS.
   [ "$(uname -s)" != Darwin ] || export MACOSX_DEPLOYMENT_TARGET=11.0
   step shipped "Building the three programs with all optimisations (19 to 30 minutes the first time on two cores)" \
     env WIBER_GLIBC="$glibc" cargo build $locked --profile shipped -p wiber

@@ -15,7 +15,7 @@ try_leptos() {
   ! is_served || die "A gateway runs on port $GATEWAY_PORT. Stop it first: this command needs its ports."
   begin
   rm -rf "$NODE_DATA_ROOT"
-  # `end-to-end` exits with 0 if its build fails.
+  # Build in a separate step, because `cargo leptos end-to-end` exits with 0 even if its build fails.
   step leptos-build "cargo leptos build" cargo leptos build
   step leptos-end-to-end "cargo leptos end-to-end" cargo leptos end-to-end
   try_server serve cargo leptos serve

@@ -46,7 +46,8 @@ check_without_compiling() {
   fi
   if find_cargo_deny; then
     step deny "Licences, sources and banned crates" cargo deny $locked check bans licenses sources
-    # The database of advisories comes from the network and changes daily, so it must not decide a run of CI.
+    # Skip the security advisories in CI: their database comes from the network and changes daily, so results would
+    # vary.
     if [ "${CI:-}" != true ] && cargo deny fetch db >/dev/null 2>&1; then
       step advisories "Known vulnerabilities" cargo deny check advisories
     else
@@ -56,7 +57,7 @@ check_without_compiling() {
     say "Skipping cargo-deny: it is not installed, and no prebuilt one can be downloaded"
     printf '%22s%-22s skipped\n' "" deny >>"$logs/timings"
   fi
-  # These take minutes to build and seconds to run: whoever has them runs them.
+  # Run these tools only if they are installed already, because they take minutes to build.
   if has leptosfmt; then step leptosfmt "leptosfmt" leptosfmt --check app/src; fi
   if has typos; then step typos "typos" typos; fi
   if has cargo-machete; then step machete "cargo-machete" cargo machete; fi

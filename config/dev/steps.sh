@@ -12,14 +12,14 @@ refuse() { echo "dev: $* (see ./dev help)" >&2; exit 2; }
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
-# A path the caller gave relative to where they stand.
+# Prints the absolute form of a path that is relative to the caller's working directory.
 from_caller() { case $1 in /*) echo "$1" ;; *) echo "$caller_dir/$1" ;; esac; }
 
-# recorded NAME COMMAND...: runs it, and notes its wall and processor time.
+# recorded NAME COMMAND...: runs the command, and records its wall and processor time.
 recorded() {
   local name=$1 times=$logs/$1.$$.time status=0 TIMEFORMAT='%0R %0U %0S' wall user system
   shift
-  # In a subshell of its own, `time` does not count other steps that end meanwhile.
+  # Run `time` in its own subshell, so that it does not count other steps that end meanwhile.
   ({ time { ("$@") </dev/null 2>&1; }; } 2>"$times") || status=$?
   read -r wall user system <<<"$(tail -n 1 "$times")"
   rm "$times"
@@ -27,7 +27,7 @@ recorded() {
   return "$status"
 }
 
-# step NAME WHAT COMMAND...: runs it, shows and keeps its output.
+# step NAME WHAT COMMAND...: runs the command, shows its output and saves the output in a log file.
 step() {
   local name=$1 what=$2
   shift 2
@@ -66,12 +66,12 @@ end_ahead() {
   done
 }
 
-# Runs a command with the processor time that nothing else needs.
+# Runs a command at the lowest processor priority.
 idly() { nice -n 19 "$@"; }
 
 begin() { mkdir -p "$logs"; rm -f "$logs/timings" "$logs"/*.time; }
 
-# The times of the steps, then the result lines of the runners themselves.
+# Prints the time of each step, and then the result lines of the test runners.
 finish() {
   local log
   say "Time per step"

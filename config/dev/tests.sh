@@ -24,7 +24,7 @@ run_tests() {
     [[ " main $further_parts $component_parts " == *" $part "* ]] || refuse "test does not know $part"
   done
   begin
-  # A missing Node must show before the long build.
+  # Check for Node.js now, so that a missing installation is reported before the long build.
   [[ $parts == node || $parts == gateway ]] || need_npm
   need_test_programs
   build_programs
@@ -35,7 +35,7 @@ run_tests() {
 # Tests with real processes wait more than they compute, so several steps run at once.
 test_main() {
   need_chromium
-  # This test calls `./dev run`, which would wait for any other build.
+  # Run this test before the background build starts: it calls `./dev run`, which would wait for any other build.
   step readme "Following the README" playwright_project readme
   ahead build idly cargo test $locked --no-run
   step browser "Browser tests of the main ways" playwright_project browser --grep "$main_browser"
@@ -128,7 +128,8 @@ test_machines() {
   fi
 }
 
-# The parts of components select targets. With `-p`, cargo would choose other features and compile everything again.
+# The test parts for single components select cargo targets instead of packages. With `-p`, cargo would choose other
+# features and compile everything again.
 test_node() {
   need_schemathesis
   step rust "Unit tests, and the tests of the node, the Rust library and the command" \
@@ -174,7 +175,7 @@ need_packages() {
   [ -z "$has_packages" ] || return 0
   find_old_glibc
   WIBER_GLIBC=$glibc step portable "Linking the programs for the packages" cargo_programs
-  # These packages are only tested, and xz would take half of the step's time.
+  # Use gzip, because these packages are only for tests, and xz would take half of the step's time.
   WIBER_DEB_COMPRESSION=gzip step package "Making the packages" make_packages
   has_packages=1
 }
@@ -218,7 +219,7 @@ backups_and_moves() {
   PYTHONPATH=node/sdk/tests "$nats_tools/python" -B end2end/backups "$binaries" --nats-server "$nats_tools/nats-server" ${minio:+--minio "$minio"} "$@"
 }
 
-# test_installed WAY PROGRAM [ARGS]: installs Wiber in this way, which needs the program, and uses it.
+# test_installed WAY PROGRAM [ARGS]: installs Wiber by the method WAY, which needs PROGRAM, and tests the installation.
 test_installed() {
   if [ "${CI:-}" = true ] || { unshare --net --mount true 2>/dev/null && has ip && has "$2"; }; then
     step "$1" "Installing and using the $1" end2end/installed/run "$1" "${@:3}"
@@ -237,7 +238,8 @@ e2e() {
   finish
 }
 
-# Without the validator of the Raft engine, which would end a broken run before its client sees the harm.
+# Runs the lessons without the Raft engine's validator, which would stop a deliberately broken run before its client
+# sees the harm.
 lessons() {
   need_rust
   WIBER_BUILD_PAGE=1 cargo build $locked --bin wiber-lessons --example hello &&

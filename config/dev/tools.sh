@@ -18,7 +18,8 @@ shellcheck_version=0.10.0
 binaryen_version=123.0.0
 django_version=6.1.4
 minio_version=2025.01.20.14.49.07
-# Must be the very version of the crate: the tool and the glue in the wasm file speak a private format.
+# The tool must have exactly the version of the crate, because the tool and the glue code in the wasm file share a
+# private format.
 wasm_bindgen_version=$(sed -n 's/^wasm-bindgen = "=\(.*\)"$/\1/p' Cargo.toml)
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/wiber/tools
 glibc=""
@@ -65,8 +66,8 @@ install_tool() {
     tool_is "$name" "$version" && return
   fi
   echo "No prebuilt $name here; building it from crates.io."
-  # A build tool must be there soon, it need not be fast: without optimisation cargo-leptos takes half the time to
-  # build. Only wasm-bindgen does real work, and it is small.
+  # Optimise little, because a tool's build time matters more than its speed: without optimisation, cargo-leptos takes
+  # half the time to build. Only wasm-bindgen does real work, and it is small.
   local level=1
   [ "$name" != cargo-leptos ] || level=0
   CARGO_PROFILE_RELEASE_OPT_LEVEL=$level CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=256 \
@@ -79,7 +80,7 @@ download_tool() {
   local name=$1 url=$2 into=$3 unpacked
   [ -n "$url" ] && has curl || return 1
   unpacked=$(mktemp -d)
-  # A machine without a way to the archive must learn that soon: building is always possible.
+  # Use a short connect timeout, so that a machine that cannot reach the archive soon falls back to building the tool.
   if curl -fsSL --connect-timeout 5 --max-time 120 "$url" | tar -xz -C "$unpacked" 2>/dev/null; then
     find "$unpacked" -type f -name "$name*" -perm -u+x -exec cp {} "$into/" \;
   fi
@@ -134,7 +135,7 @@ find_cargo_deny() {
   local home=$tools/cargo-deny-$cargo_deny_version triple
   export PATH="$PATH:$home/bin"
   has cargo-deny && return
-  # micromamba refuses a folder that an earlier attempt has left.
+  # Delete what an earlier attempt has left, because micromamba refuses to install into such a folder.
   rm -rf "$home"
   if has micromamba; then
     timeout_of 120 micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge \
@@ -249,7 +250,7 @@ apt_install() {
 need_test_programs() {
   local pair missing=""
   export PATH="$PATH:/usr/sbin"
-  # These packages install services, which a developer's machine should not get unasked.
+  # Install these packages only in CI, because they add system services, which a developer may not want.
   if [ "${CI:-}" = true ] && can_apt; then
     for pair in nginx:nginx promtool:prometheus ip:iproute2 buildah:buildah pgrep:procps curl:curl xz:xz-utils; do
       has "${pair%:*}" || missing="$missing ${pair#*:}"

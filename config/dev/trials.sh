@@ -4,7 +4,7 @@
 # Every later version must run beside these releases, and open their data.
 releases="a2336d8 df23b53e cb5e3030 6999ccec a80f61d9"
 
-# The searches of `./dev test`, at the sizes that find rare faults.
+# Runs the randomised searches of `./dev test` at sizes large enough to find rare bugs.
 trials() {
   begin
   has_python_3_11 || die "The trials need Python 3.11 with venv."
@@ -130,7 +130,7 @@ upgrade_from() {
   commit=$(git rev-parse --short=8 "$1^{commit}")
   node=$root/target/upgrade/wiber-node-$commit
   [ -x "$node" ] || step "build-$commit" "Building the node of $1" build_released "$commit" "$node" wiber-node -p wiber-node
-  # The newest log format of the commit. Those of format 1 have no constant for it.
+  # Find the newest log format that the commit supports. Commits with only format 1 have no constant for it.
   if git merge-base --is-ancestor df23b53e "$commit"; then
     format=$(git grep -h 'const NEWEST_VERSION' "$commit" -- node/storage | sed 's/.*= //; s/;//')
   fi

@@ -47,7 +47,7 @@ def build(programs: Path, out: Path, work: Path) -> None:
     (work / "site.yml").write_text(with_unlisted((HERE / "site.yml").read_text(), names))
     variables = os.environ | {"WIBER_PYTHON_SOURCE": str(references.PYTHON), "PYTHONPATH": str(HERE)}
     subprocess.run([sys.executable, "-m", "zensical", "build", "-f", "site.yml"], cwd=work, env=variables, check=True)
-    # This page has absolute links, which work only at the root of a web server.
+    # Delete the 404 page, because its absolute links work only at the root of a web server.
     (work / "site/404.html").unlink()
     if out.exists():
         shutil.rmtree(out)

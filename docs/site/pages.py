@@ -26,7 +26,9 @@ def outside_code(text: str, change: Callable[[str], str]) -> str:
 
 
 def with_tabs(text: str) -> str:
-    """Makes tabs of each Python block that a TypeScript or JavaScript block follows directly."""
+    """Turns each Python code block that is directly followed by a TypeScript or JavaScript block into a pair of
+    tabs.
+    """
 
     def tabs(match: re.Match[str]) -> str:
         python, typescript = (textwrap.indent(block, "    ") for block in match.groups())
@@ -36,7 +38,9 @@ def with_tabs(text: str) -> str:
 
 
 def in_site_dialect(text: str) -> str:
-    """Python-Markdown needs four spaces for the content of a list item, and shows an escaped pipe in code as it is."""
+    """Adapts GitHub's Markdown to Python-Markdown, which needs four spaces for the content of a list item, and does
+    not unescape pipes in code.
+    """
 
     def change(prose: str) -> str:
         prose = re.sub(r"^ {2,3}(?=\S)", "    ", prose, flags=re.MULTILINE)

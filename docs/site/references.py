@@ -42,7 +42,8 @@ def write_typescript(out: Path) -> None:
     for page in list(out.glob("*.md")):
         name = f"wiber/{page.stem}".removesuffix("/index")
         head = f"# TypeScript: {name}\n\nThis page is generated from the library."
-        # These notes repeat the class's own heading, and link to anchors that TypeDoc does not write.
+        # Remove the "Inherited from" and "Overrides" sections: they repeat the class's heading, and link to anchors
+        # that TypeDoc does not write.
         text = re.sub(r"^#+ (Inherited from|Overrides)\s+(```[^`]*```|.*)", "", page.read_text(), flags=re.MULTILINE)
         page.write_text(f"{head} Begin with [the guide](../../typescript.md).\n\n{text}")
 

@@ -24,12 +24,13 @@ const ARCHIVED: &str = "node/commit/archived";
 /// If the path of the source cannot be written as a Rust string.
 #[proc_macro]
 pub fn commit(_: TokenStream) -> TokenStream {
-    // The folder of the calling package. Cargo keeps this macro compiled when a clone is moved or copied.
+    // Read the calling package's folder at expansion time, because cargo does not rebuild this macro when a clone is
+    // moved or copied.
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let root = package.ancestors().find(|folder| folder.join(ARCHIVED).is_file());
     let root = root.unwrap_or(&package);
     let commit = commit_of(root).unwrap_or_else(|| "unknown".to_owned());
-    // Cargo compiles the caller again when an included file changes.
+    // Include git's `HEAD` files in the expansion, so that cargo compiles the caller again when one of them changes.
     let includes: Vec<String> = (head_files(root).iter())
         .filter_map(|file| file.to_str())
         .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
@@ -44,7 +45,8 @@ fn commit_of(root: &Path) -> Option<String> {
         let digits = hash.get(..DIGITS)?;
         (digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| digits.to_owned())
     };
-    // `cargo install --git` works without the program `git`. Its clones keep the branch in a file.
+    // Fall back to reading git's files, because `cargo install --git` works without the program `git`. Its clones keep
+    // the branch in a file.
     let without_git = || {
         let head = read(".git/HEAD")?;
         match head.trim_end().strip_prefix("ref: ") {
@@ -58,7 +60,7 @@ fn commit_of(root: &Path) -> Option<String> {
 
 /// Returns the files that change when `HEAD` moves to another commit.
 fn head_files(root: &Path) -> Vec<PathBuf> {
-    // A branch has a file unless it is packed, and `logs/HEAD` covers that case.
+    // Watch the current branch's file too. A packed branch has no file, but `logs/HEAD` covers that case.
     let branch = rev_parse(root, &["--symbolic-full-name", "HEAD"]);
     let names = ["HEAD", "logs/HEAD", "reftable/tables.list"];
     (names.into_iter().chain(branch.as_deref()))

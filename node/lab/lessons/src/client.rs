@@ -9,7 +9,7 @@ use wiber_api::recording::Told;
 use wiber_sim::clients::Wire;
 
 pub(crate) const TOPIC: &str = "orders";
-/// Longer than any timeout of a node.
+/// The client's timeout for an answer. It is longer than any timeout of a node.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A request. A message's text is also its id.
@@ -103,7 +103,7 @@ impl Client {
         Ok(self.published().find_map(judge))
     }
 
-    /// Describes all calls. With a `harm`, marks the OK of the harmed message.
+    /// Describes all calls of the client. If `harm` is given, marks the OK answer of the message that was harmed.
     pub(crate) fn told(&self, harm: Option<Harm>) -> Vec<Told> {
         let describe = |call: &Call| Told {
             request: match call.request {

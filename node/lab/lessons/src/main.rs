@@ -23,9 +23,10 @@ use self::{
     stage::Stage,
 };
 
-/// Every gateway embeds the files, so a larger one is an error.
+/// The maximum size of a lesson's file. It is limited because every gateway embeds the files.
 const MAX_BYTES: usize = 128_000;
-/// The words with which nodes and gateway say that a discarded entry does no harm. A broken run must not have them.
+/// The phrase with which the nodes and the gateway report that a discarded entry does no harm. It must not appear in a
+/// deliberately broken run.
 const REASSURANCE: &str = "publisher got an OK";
 
 /// Record the lessons, and check that each run has its ending

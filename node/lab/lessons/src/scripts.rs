@@ -92,7 +92,7 @@ pub(crate) const SCRIPTS: [Script; 6] = [
     },
 ];
 
-/// The first step of every lesson. All rules still hold.
+/// Plays the first step of every lesson, in which no guarantee is broken yet.
 pub(crate) async fn opening(stage: &mut Stage) -> Result<()> {
     let [leader] = stage.roles()?;
     stage.store(leader, "order-1").await?;
@@ -116,7 +116,8 @@ async fn majority(stage: &mut Stage, is_broken: bool) -> Result<()> {
         format!("The client publishes order-2, and {old} does not answer because no other node has it.")
     })?;
 
-    // The next leader must not have the bug: with some timings, it would trip an assertion of the Raft engine.
+    // Turn the deliberate bug off before the next election: with some timings, it would trip an assertion of the Raft
+    // engine in the next leader.
     break_promise(None);
     stage.power_off(&[old]).await?;
     stage.say(format!("{old} fails, and with it the only copy of order-2."))?;
@@ -176,7 +177,8 @@ async fn vote(stage: &mut Stage, is_broken: bool) -> Result<()> {
 
     let [new, voter] = stage.elect([second, third]).await?;
     let (earlier, term) = (stage.status(old).term, stage.status(new).term);
-    // The new leader's first entry is still on its way. It would tell the voter of the new term.
+    // Cut all links while the new leader's first entry is still in flight, because that entry would tell the voter
+    // about the new term.
     stage.cut(|_, _| true);
     stage.settle().await?;
     stage.say(format!("{voter} votes for {new} in term {term}, and so promises to refuse {old}, the leader of term {earlier}. Then {new} is cut off too."))?;
@@ -236,7 +238,8 @@ async fn vote(stage: &mut Stage, is_broken: bool) -> Result<()> {
     ensure!(stage.client.has_ok("order-2") && stage.status(old).term == earlier && stage.leads(new));
     stage.say(format!("{old} reaches {voter} again, which follows it against its promise, so the client gets an OK for order-2."))?;
 
-    // The voter must not learn of the commit, or it would refuse to discard the entry.
+    // Isolate the old leader so that the voter does not learn of the commit. Otherwise the voter would refuse to
+    // discard the entry.
     stage.isolate(&[old]);
     stage.power_off(&[old]).await?;
     stage.catch_up(new, &[voter]).await?;

@@ -88,7 +88,7 @@ impl Stage {
                 stage.cluster.has_formed() && stage.cluster.is_synchronised()
             })
             .await?;
-        // The failure detectors need some heartbeats.
+        // Wait until the failure detectors have received some heartbeats.
         stage.wait(2_000).await?;
         Ok(stage)
     }
@@ -240,7 +240,7 @@ impl Stage {
         self.settle().await
     }
 
-    /// Adds a step that shows this moment.
+    /// Adds a step to the lesson, which shows the current moment with `sentence` as its caption.
     pub(crate) fn say(&mut self, sentence: impl Into<String>) -> Result<()> {
         self.caption(sentence.into(), None)
     }
@@ -277,7 +277,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Returns the file.
+    /// Ends the recording, and returns the bytes of the lesson's file.
     pub(crate) fn save(self, title: &str, rule: &str, broken: Option<&str>) -> Result<Vec<u8>> {
         let about = About {
             title: title.to_owned(),

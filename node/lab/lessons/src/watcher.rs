@@ -56,7 +56,8 @@ impl Watcher {
         }
         if is_due || before != self.reported {
             let mut status = report.status();
-            // The simulated network cuts the links, so the node does not know of these faults.
+            // Add the cut links to the status here, because the simulated network cuts them and the node does not know
+            // of these faults.
             let cut = |to: &String| Fault::new(FaultKind::Cut, &self.host.name, Some(to), 1);
             status.faults = Some(FaultStatus {
                 injected: self.cut_from.iter().map(cut).collect(),

@@ -1,5 +1,5 @@
-//! Crashes leaders at each step of cleaning. The simulator checks for the step before every poll of the leader's tasks, so
-//! the leader crashes immediately after the step.
+//! Crashes leaders at each step of log cleaning. The simulator checks for the step before every poll of the leader's
+//! tasks, so the leader crashes immediately after the step.
 
 use std::{sync::Arc, time::Duration};
 
@@ -53,12 +53,12 @@ pub(crate) async fn interrupt(cluster: Cluster) {
         process.die_when(Some((death, Box::new(watch(step, replica)))));
         until(|| !host.leads()).await;
         process.die_when(None);
-        // The next leader sometimes completes the round.
+        // Pause for a random time, so that the next leader sometimes completes the round of cleaning.
         sleep(dice.pause(0, 2_000)).await;
     }
 }
 
-/// Asks the leader for an erasure, as `wiber clean` does. Returns its entry.
+/// Asks the leader for an erasure, as `wiber clean` does. Returns the index of the erasure's log entry.
 pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
     let host = cluster.hosts.iter().find(|host| host.leads())?;
     let replica = host

@@ -85,7 +85,8 @@ impl Clients {
         }
         for (number, pattern) in (0..).zip(PATTERNS) {
             tokio::spawn(clients.pattern_subscriber(number, pattern).run());
-            // The check of `--order` does not allow for gaps.
+            // Start no ordered subscriber for `>` if format 2 is used: some topics then have gaps, and the check of
+            // `--order` allows none.
             if format_2_after.is_none() || pattern != ">" {
                 tokio::spawn(clients.ordered_subscriber(number, pattern).run());
             }
@@ -214,7 +215,7 @@ impl Wire {
     }
 
     /// Returns the next line from the node. Returns `None` if the connection has ended or no line arrived within
-    /// `patience`. A client also gives up a node that cannot read a flipped bit and has no copy yet.
+    /// `patience`. Also returns `None` if the node reports a read error that an injected bit flip caused.
     pub async fn line(&mut self, patience: Duration) -> Option<String> {
         let mut line = String::new();
         let read = timeout(patience, self.read.read_line(&mut line))

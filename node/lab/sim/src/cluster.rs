@@ -241,7 +241,7 @@ impl Cluster {
         full.count() > self.hosts.len() / 2
     }
 
-    /// Returns whether the others are a majority if one node loses its data or is removed.
+    /// Returns whether the remaining nodes still form a majority if one node loses its data or is removed.
     pub fn may_lose_a_node(&self) -> bool {
         self.is_whole() && !self.is_changing.load(Relaxed) && self.hosts.iter().all(|host| host.is_sound())
     }

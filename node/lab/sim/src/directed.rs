@@ -18,7 +18,7 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(1);
-/// How often the operator looks for nodes that wait in vain.
+/// How often the simulated operator looks for nodes that are stuck and need manual help.
 const OPERATOR_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns whether `holds` becomes true within `ms`.
@@ -47,8 +47,8 @@ fn roles<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Hos
     Some((*leaders.first()?, others))
 }
 
-/// Holds back the answers to a leader's last appends until its successor has acknowledged a message. Then strong reads
-/// reach the old leader, and the answers arrive one by one.
+/// Holds back the followers' answers to a leader's last appends until a new leader has acknowledged a message. Then
+/// sends strong reads to the old leader, and releases the answers one by one.
 pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     let (cluster, network) = (&clients.cluster, &clients.cluster.network);
     let Some((old, others)) = roles(cluster, dice) else {
@@ -63,7 +63,7 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     for other in &others {
         network.block(old.index, other.index);
     }
-    // The leader gives an append up after two seconds.
+    // Wait less than two seconds for a new leader, because the old leader's append times out after that.
     let succeeded = async {
         within(1_500, || others.iter().any(|other| other.leads())).await;
         let new = others.iter().find(|other| other.leads())?;
@@ -86,7 +86,8 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
 
 /// Leaves the leader of five voters with a single follower for a moment. The two must not confirm a read.
 async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) -> Option<()> {
-    // If two hosts believe that they lead, the second leader is missing from `others`, and it may still have a majority.
+    // Skip this fault if two hosts believe that they lead: the second leader is missing from `others`, and may still
+    // have a majority.
     (others.len() + 1 == cluster.hosts.len()).then_some(())?;
     let (follower, majority) = others.split_first()?;
     let (leading, replica, process) = (
@@ -133,8 +134,8 @@ pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     }
 }
 
-/// Lets a bare majority commit an entry. Damages it on a follower that does not know of the commit yet, and keeps the other
-/// nodes that have it down for a while.
+/// Lets a bare majority commit an entry. Damages the entry on a follower that does not know of the commit yet, and
+/// keeps the other nodes that have the entry down for a while.
 pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     let Some((leader, others)) = roles(cluster, dice).filter(|_| cluster.may_lose_a_node()) else {
         return;
@@ -154,7 +155,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
             && following.committed().map(|at| at.index) < last_index(damaged)
             && behind.iter().all(|host| last_index(host) < last_index(damaged))
     };
-    // If the faults have ended during the wait, nobody would start the nodes again.
+    // Do nothing if the fault phase has ended during the wait (`hurry` is set), because nothing would restart the
+    // nodes.
     if within(400, is_newly_committed).await && cluster.may_lose_a_node() && !leader.hurry.load(Relaxed) {
         cluster.world.count(Count::LastEntryDamaged);
         damaged.damage(Place::LastEntry);
@@ -168,7 +170,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
             damaged.leads() || behind.iter().any(|host| host.leads())
         })
         .await;
-        // At the end of the faults, another node may be meant to stay down.
+        // Do not restart the nodes if the fault phase has ended (`hurry` is set), because the final checks may keep one
+        // down on purpose.
         down()
             .filter(|host| !host.hurry.load(Relaxed))
             .for_each(|host| host.release());

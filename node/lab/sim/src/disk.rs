@@ -127,7 +127,7 @@ impl SimFile {
     /// find it. The first sync of a new log segment is never skipped, because that loss would be too easy to find.
     fn is_skipped(&self) -> bool {
         let is_entries = self.path.extension().is_some_and(|extension| extension == "seg");
-        // A new file keeps its temporary path here, `vote.tmp`.
+        // Compare the file stem, because a newly created vote file still has its temporary path here, `vote.tmp`.
         let is_vote = self.path.file_stem().is_some_and(|name| name == "vote");
         (is_entries && mutant::is_broken(Mutant::NoFsyncBeforeAck))
             || (is_vote && mutant::is_broken(Mutant::VoteNotSynced))

@@ -197,7 +197,8 @@ impl Faults {
         self.count(Count::HungDisk);
         host.disk_hangs.store(true, Relaxed);
         let lasts = self.dice.pause(10, self.dice.pick(&[2_000, 15_000]));
-        // After the end of all faults, this task must not heal the disk of a later scenario.
+        // Stop waiting once the disk is healed at the end of all faults. Otherwise this task could later heal a hang
+        // that another scenario injects.
         drop(timeout(lasts, until(|| !host.disk_hangs.load(Relaxed))).await);
         host.disk_hangs.store(false, Relaxed);
     }

@@ -1,4 +1,5 @@
-//! The features of jobs, and the table of their pairs. `--pairs` lets the two features of each pair meet.
+//! The features of jobs, and the table of their pairs. `--pairs` tests the two features of each pair together on one
+//! job.
 
 use crate::dice::Dice;
 

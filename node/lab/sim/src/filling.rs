@@ -1,8 +1,9 @@
-//! Fills the disks of a healthy cluster with records to keep and records to delete, and then deletes the latter.
+//! Fills the disks of a healthy cluster with records to keep and records to delete, and then deletes the latter. Checks
+//! that:
 //!
-//! - Publishing goes on by itself.
-//! - Every member gets room again and catches up, also one that was full long before the others.
-//! - Every member has the kept records.
+//! - Publishing resumes without an operator.
+//! - Every node gets free disk space again and catches up, even a node that was full long before the others.
+//! - Every node has the kept records.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -20,7 +21,7 @@ const BODY_BYTES: u64 = 2_000;
 const STEP: Duration = Duration::from_mins(2);
 const ANSWER: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(500);
-/// A cluster that has refused a message this often has tried other leaders.
+/// After this many refusals of one message, the disks count as full: by then the cluster has tried other leaders.
 const REFUSALS: u32 = 24;
 
 /// What fills the disks.
@@ -96,7 +97,7 @@ impl Scenario<'_> {
                 host.set_free_bytes(Some(disk_bytes >> u32::from(is_small)));
             }
             to_keep >>= u32::from(cause == Cause::MessagesOnUnequalDisks);
-            // The nodes measure their disks.
+            // Wait until the nodes have measured their free disk space.
             sleep(Duration::from_secs(11)).await;
         }
         let refused = loop {

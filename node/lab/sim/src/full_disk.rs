@@ -93,8 +93,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }
-        // The logs still write into the space that they had reserved, or retention or a work queue has deleted enough records.
-        // So there is nothing to check.
+        // No log has reported a full disk, so there is nothing to check. The logs still write into their reserved
+        // space, or retention or a work queue has deleted enough records.
         return free_disks(cluster, &full);
     }
     if is_copy_on_write {
@@ -128,7 +128,8 @@ pub async fn check_former_leader(cluster: &Cluster) {
         let [_, .., newest] = &leaders[..] else {
             return true;
         };
-        // A successor with a full disk may commit nothing. Then both report that no majority answers them.
+        // Accept two leaders if the newer one has committed nothing in its term, which happens when its disk is full.
+        // Both then report that no majority answers them.
         let mut terms = newest.terms.iter();
         !terms.any(|run| run.term == newest.term && run.first_index <= newest.commit_index)
     };

@@ -1,10 +1,11 @@
-//! Fills the disks of a healthy cluster with the jobs of a queue, and only then lets it run. The seed chooses the queue's
-//! settings, the sizes of jobs and results, the worker, and what else happens meanwhile.
+//! Fills the disks of a healthy cluster with the jobs of a queue, and only then starts its workers. The seed chooses
+//! the queue's settings, the sizes of jobs and results, the worker, and what else happens meanwhile. Checks that:
 //!
-//! - An operator can steer the queue on full disks.
-//! - Every job ends, also after workers have failed or reconnected until the reserve was used up.
+//! - An operator's commands for the queue work on full disks.
+//! - Every job ends, even after failing or reconnecting workers have used up the disk reserve.
 //! - Each done job has its result, or says why not. From log format 5 on, that holds for ten seconds after its end.
-//! - Publishing goes on by itself, unless large results have taken the space before log format 5.
+//! - Publishing resumes without an operator. The exception is a log before format 5 whose space large results have
+//!   taken.
 
 mod results;
 mod worker;
@@ -50,7 +51,8 @@ const STEP: Duration = Duration::from_mins(1);
 const BACKLOG: Duration = Duration::from_mins(3);
 const ANSWER: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(200);
-/// The operator deletes the neighbour's topic after this time, because dead letters and delayed jobs may wait for that.
+/// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs may be
+/// waiting for its disk space.
 const CROWDING: Duration = Duration::from_secs(40);
 /// How long workers write without ending any job, in the seeds that test this. The time is enough to use up their part of
 /// the reserve.
@@ -65,7 +67,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        // A group's history does not shrink with the scale, and must fit into the reserve as on a real node.
+        // Set the reserve explicitly: a group's history is as large as on a real node, despite the small simulated
+        // disks, and must fit into the reserve.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
@@ -218,7 +221,8 @@ impl Scenario<'_> {
         };
         changes.keep_done_ms = dice.pick(&[None, None, Some(0), Some(3_000)]);
         let group = &mut changes.group;
-        // Only its worker's verdict makes a job dead, so that the operator need not look often.
+        // Allow practically unlimited deliveries, so that a job becomes dead only when its worker rejects it. The
+        // operator then need not check often.
         (group.ack_timeout_ms, group.max_deliveries) = (Some(2_000), Some(1_000_000));
         group.backoff_ms = Some(vec![dice.pick(&[0, 300, 1_500])]);
         if dice.permille(500) {
@@ -253,7 +257,7 @@ impl Scenario<'_> {
         for host in self.cluster.hosts.iter() {
             host.set_free_bytes(Some(disk_bytes));
         }
-        // The nodes measure their disks.
+        // Wait until the nodes have measured their free disk space.
         sleep(Duration::from_secs(11)).await;
         let fill = async {
             let mut refusals = 0;
@@ -285,7 +289,7 @@ impl Scenario<'_> {
         (timeout(BACKLOG, fill).await).map_err(|_| "the disks do not become full".to_owned())
     }
 
-    /// Publishes whenever there is room. Never returns.
+    /// Publishes to the `NEIGHBOUR` topic whenever the disks have free space. Never returns.
     async fn crowd(&self) {
         let message = format!("PUB {NEIGHBOUR} {}", "n".repeat(1_000));
         loop {
@@ -297,11 +301,12 @@ impl Scenario<'_> {
 
     async fn delete(&self, topic: &str) {
         let deletion = TopicChange::new(topic, TopicAction::Delete);
-        // There is no such topic if the neighbour has never found room. Any other failure shows as a disk that stays full.
+        // Ignore errors. The topic does not exist if no publish to it was ever stored, and any other failure shows
+        // later as a disk that stays full.
         drop(Box::pin(self.client.change_topic(&deletion)).await);
     }
 
-    /// Uses an operator's verbs, before anything has freed space.
+    /// Sends an operator's commands while the disks are still full.
     async fn steer(&self, has_lanes: bool) -> Result<(), String> {
         let (group, hosts) = (&self.group, &self.cluster.hosts);
         if self.dice.permille(400) {
@@ -336,7 +341,8 @@ impl Scenario<'_> {
         insist("resume a full queue", async || group.resume().await).await
     }
 
-    /// Settles dead letters and runs deferred jobs until all jobs have ended. Returns the number of done ones.
+    /// Redrives or drops dead letters, and runs deferred jobs, until all jobs have ended. Returns the number of done
+    /// jobs.
     async fn await_end(&self, shift: &WorkerRun) -> Result<u64, String> {
         let (group, mut last) = (&self.group, None);
         let end = async {
@@ -349,7 +355,8 @@ impl Scenario<'_> {
                 if counts.waiting + counts.running + counts.retrying + counts.dead + queue.scheduled == 0 {
                     return counts;
                 }
-                // A failed request is repeated in the next round. Nothing else is written, because an entry moves the clock.
+                // Ignore errors, because the next round repeats the request. Send requests only when needed, because
+                // each log entry advances the replicated clock.
                 if counts.dead > 0 && self.dice.permille(700) {
                     drop(group.redrive(Letters::All).await);
                 } else if counts.dead > 0 {
@@ -363,7 +370,7 @@ impl Scenario<'_> {
         let Ok(counts) = timeout(BACKLOG, Box::pin(end)).await else {
             return Err(format!("a queue on full disks is not worked off: {last:?}"));
         };
-        // The last job may be stored although its publish got no answer.
+        // Allow one job more than was counted, because the last job may be stored although its publish got no answer.
         let ended = counts.done + counts.cancelled;
         if counts.lost > 0 || !(self.jobs.get()..=self.jobs.get() + 1).contains(&ended) {
             return Err(format!("{} jobs have ended as {counts:?}", self.jobs.get()));

@@ -1,5 +1,5 @@
-//! Fills the disks of a healthy cluster with the small messages of a work queue, and consumes them one by one. That
-//! takes more space than the messages have. The queue must become empty, and then take messages again.
+//! Fills the disks of a healthy cluster with the small messages of a work queue, and consumes them one by one.
+//! Consuming writes more bytes than the messages occupy. The queue must become empty, and then accept messages again.
 
 use std::time::Duration;
 

@@ -122,8 +122,8 @@ struct Running {
     written: CancellationToken,
 }
 
-/// Lets go of a host's node when the simulation ends. The node refers to its host and to the network, so all three
-/// would otherwise stay in memory.
+/// Drops a host's node when the simulation ends. The node refers to its host and to the network, so this reference
+/// cycle would otherwise keep all three in memory.
 struct NodeGuard<'a>(&'a Host);
 
 impl Drop for NodeGuard<'_> {
@@ -256,7 +256,8 @@ impl Host {
     fn cluster_clock(&self, process: &SimProcess) -> Arc<ClusterClock> {
         let own = ClockIdentity {
             name: self.name.clone(),
-            // Nodes on the same machine can compare their measurements with the actual offset of their clocks.
+            // Give all nodes the same machine id, so that they can compare their measurements with the actual offset of
+            // their clocks.
             machine: 1,
             run: process.random_u64(),
         };

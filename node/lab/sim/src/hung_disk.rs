@@ -1,7 +1,8 @@
 //! Checks how a cluster without other faults behaves when disks hang:
 //!
 //! - If one disk hangs, the other nodes store messages under a leader of their own.
-//! - The verdict names that node for its disk and does not count on it, also if it rests on the leader's status alone.
+//! - The cluster's health verdict reports the node's hanging disk and does not count on that node. This holds even if
+//!   the verdict uses only the leader's status.
 //! - The node is not ready, and refuses publishes instead of keeping them waiting.
 //! - When the disk works again, the node comes back without a restart.
 

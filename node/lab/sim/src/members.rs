@@ -107,7 +107,8 @@ async fn ask_leader(
     });
     let answer = timeout_at(deadline, &mut change).await;
     change.abort();
-    // If the process ended or was too slow, the change may have been done.
+    // If the process ended or timed out, return `NotLeader` so that the caller retries. The change may have been made
+    // already.
     Some(
         answer
             .ok()

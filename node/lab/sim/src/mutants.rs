@@ -1,4 +1,5 @@
-//! Names the mutants of [`wiber_state::mutant`] on the command line, and chooses the settings that expose each.
+//! Gives the mutants (deliberate bugs) of [`wiber_state::mutant`] their command-line names, and chooses the settings
+//! that expose each.
 
 use std::time::Duration;
 

@@ -141,7 +141,8 @@ impl Network {
         let mut state = self.0.state.lock();
         state.hosts[host].listening = Some(listening);
         if std::mem::take(&mut state.hosts[host].silent) {
-            // After a power failure, the peers notice only now that their connections are broken.
+            // The host is back, so reset the connections that its power failure broke. The peers notice the break only
+            // now.
             let pipes = state.pipes.clone();
             drop(state);
             for pipe in pipes.iter().filter(|pipe| pipe.touches(host) && pipe.is_lost()) {

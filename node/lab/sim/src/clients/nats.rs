@@ -204,7 +204,8 @@ impl Program {
         message
     }
 
-    /// Takes the last connection, or else tries until a node accepts a new one. The caller puts it back if it is intact.
+    /// Takes the cached connection, or else connects until a node accepts. The caller puts the connection back if it is
+    /// still usable.
     async fn connection(&mut self) -> Conn {
         if let Some(conn) = self
             .conn

@@ -1,5 +1,5 @@
 //! The clients that need log format 2: they use settings, keys, times to live, delays and atomic batches. Most of their
-//! records soon die, so that cleaning has work.
+//! records are soon deleted, so that log cleaning has space to reclaim.
 
 mod commands;
 mod reader;

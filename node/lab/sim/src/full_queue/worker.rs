@@ -20,8 +20,8 @@ const NEVER: Duration = Duration::from_hours(24);
 /// The handler of a slow job needs longer than the queue's deadline.
 const SLOW: Duration = Duration::from_millis(2_500);
 
-/// Even a full disk keeps an ended job for ten seconds. One second is subtracted, because the replicated clock advances in
-/// steps.
+/// How long an ended job is certainly kept. Even a full disk keeps it for ten seconds. One second is subtracted,
+/// because the replicated clock advances in steps.
 const FRESH: Duration = Duration::from_secs(9);
 
 /// The size of the jobs' results.
@@ -140,7 +140,7 @@ impl WorkerRun {
         format!("the worker has ended: {:?}", Box::pin(worker.run(handler)).await)
     }
 
-    /// Takes some jobs and answers them. A job whose answer fails comes again.
+    /// Pulls some jobs and answers them. A job whose answer fails is redelivered.
     async fn pull(&self) {
         let group = self.client.group(QUEUE, QUEUE_GROUP);
         let Ok(jobs) = group.pull(3, Duration::from_secs(1)).await else {
@@ -172,7 +172,8 @@ impl WorkerRun {
         }
     }
 
-    /// Writes without end, and ends no job: either every attempt fails with a long error, or a member reconnects.
+    /// Causes log writes for ever without ending any job: either every attempt fails with a long error, or a member
+    /// reconnects again and again.
     pub(super) async fn waste(&self) {
         const PERIOD: Duration = Duration::from_millis(20);
         if self.dice.permille(500) {

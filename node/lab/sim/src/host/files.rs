@@ -12,7 +12,8 @@ use crate::{count::Count, say};
 
 /// The bytes from a flipped bit on, by which a repair is recognised.
 const CONTEXT_BYTES: usize = 8;
-/// A node needs `--rebuild` if it stops between the loss of one of these files and the next pass of its scrubber.
+/// Files that only the running node can restore. If the node stops after losing one and before its scrubber's next
+/// pass, it needs `--rebuild`.
 const VITAL: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
 /// A starting node accepts these files as they are, or goes on without them.
 const HINTS: [&str; 2] = ["peers.json", "deleted"];
@@ -47,7 +48,7 @@ fn kind_of(path: &Path) -> &str {
 }
 
 impl Host {
-    /// Damages one file. If `stops`, the node meets the damage at its next start.
+    /// Damages one file. If `stops` is true, the node stops and finds the damage at its next start.
     pub fn damage_file(&self, stops: bool) {
         let mut files = self.disk().contents();
         files.retain(|path, bytes| {
@@ -134,7 +135,8 @@ impl Host {
         None
     }
 
-    /// Does what an operator must do if the node has ended without a file that only its memory could have restored.
+    /// Rebuilds the node, as an operator would, if it has stopped before it could restore a lost vital file from
+    /// memory.
     pub(super) fn rebuild_if_needed(&self) {
         let is_lost = |file: &mut DamagedFile| {
             is_among(&file.path, &VITAL) && !matches!(file.harm, Harm::Flipped(..)) && self.is_on_disk(file)

@@ -85,7 +85,7 @@ impl Host {
         let mut config = self.config.clone();
         let run = self.runs.load(Relaxed);
         let dice = Dice::new(self.world.seed(), "moves", run * 16 + self.index as u64);
-        // Nodes form a cluster only if all of them know the same ports.
+        // Change the port only after the cluster has formed, because forming needs all nodes to know the same ports.
         if identity.cluster_id.is_some() && dice.permille(MOVES_PERMILLE) {
             self.network.move_host(self.index);
             self.world.count(Count::Moved);

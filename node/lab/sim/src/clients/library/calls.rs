@@ -1,4 +1,4 @@
-//! A simulated program that gives up its attempts early, so that many copies of its calls are under way.
+//! A simulated program with very short attempt timeouts, so that many retries of the same call are in flight at once.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 

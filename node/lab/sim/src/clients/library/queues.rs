@@ -1,5 +1,6 @@
-//! Simulated users of two queues, each with two groups. One queue is declared, and the other is an older topic that gets
-//! converted. Workers fail, stall and defer, and never do a stuck job. An operator uses every verb for jobs.
+//! Simulated users of two queues, each with two groups. One queue is declared, and the other is an older topic that
+//! gets converted. Workers fail, stall and defer jobs, and never complete the jobs that are marked as stuck. An
+//! operator uses every job command.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -113,13 +114,15 @@ impl Program {
         }
         match self.client.enqueue(topic, job).await {
             Ok(_) | Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
-            // Order by key is sometimes turned on for this queue.
+            // This refusal is expected, because order by key is sometimes turned on for this queue and excludes
+            // priorities.
             Err(error) if topic == OLD && error.to_string().contains("bad_priority") => {}
             Err(error) => self.fail(&format!("a job with a priority: {error}")),
         }
     }
 
-    /// Takes turns as a pulling worker, a member and the library's worker loop, and drops each in the middle of its jobs.
+    /// Works on the queue alternately by pulling, as a group member, and with the library's worker loop. Drops each
+    /// worker in the middle of its jobs.
     async fn serve_queue(self: Arc<Self>, topic: &str, name: &str) {
         until(|| self.oracle().has_queue_group(topic, name)).await;
         let group = self.client.group(topic, name);
@@ -145,7 +148,8 @@ impl Program {
                         continue;
                     }
                     if self.dice.permille(100) {
-                        // Like a gateway that shuts down while its worker runs on.
+                        // Stop the member but keep working on the job, as when a gateway shuts down while its worker
+                        // keeps running.
                         let handle = member.handle();
                         tokio::select! {
                             biased;
@@ -224,7 +228,7 @@ impl Program {
             job.receipt.as_deref().unwrap_or_default(),
             self.oracle().log_format() >= 4,
         );
-        // Only the operator's `run` ends the longest delay.
+        // Sometimes choose a delay so long that only the operator's `run` command ends it.
         let delay = if self.dice.permille(100) {
             NEVER
         } else {
@@ -253,13 +257,15 @@ impl Program {
         });
     }
 
-    /// Sets up the queues step by step, and steers their jobs meanwhile. In the end, lets all jobs run.
+    /// Acts as the operator: sets up the queues step by step, and sends random job commands meanwhile. In the end, lets
+    /// all jobs run.
     async fn operate(self, delay: Duration) {
         let this = Arc::new(self);
         let steering = this.clone();
         tokio::spawn(async move { steering.steer().await });
         until(|| this.oracle().queue_end(OLD) >= 5).await;
-        // A group of log format 3 does not know where it began, so only a newer one may leave records out.
+        // Let the group skip the existing records only from log format 4 on, because a group of format 3 does not store
+        // its start offset.
         let skips = this.oracle().log_format() >= 4;
         this.create_audit(
             OLD,
@@ -472,7 +478,8 @@ impl Program {
             }
             17 | 18 => _ = self.change(topic, TopicAction::Set(limit.values())).await,
             19 if name == QUEUE_GROUP => self.declare(topic).await,
-            // Before log format 5, a new order takes jobs from their workers.
+            // Change the order only from log format 5 on. In older formats, that change takes running jobs from their
+            // workers.
             19 | 21 if name == AUDIT && self.oracle().log_format() >= 5 => {
                 let mut changes = GroupChanges::default();
                 changes.order = Some(dice.pick(&[Order::Key, Order::None]));

@@ -1,6 +1,6 @@
-//! Simulated users of jobs with steps, signals and children, in two queues. A producer enqueues parents, a sender signals them,
-//! and an operator retries, cancels, purges and deletes. One worker of each queue does not know steps. [`handler`] has what the
-//! others do with a job.
+//! Simulated users of jobs with steps, signals and children, in two queues. A producer enqueues parent jobs, a second
+//! client signals them, and an operator retries, cancels, purges and deletes. One worker of each queue does not support
+//! steps. [`handler`] has the job handler of the other workers.
 
 mod handler;
 mod pairs;
@@ -124,7 +124,8 @@ impl Program {
             };
             match self.client.send_batch(&[job.to(FLOWS[0])], TIMEOUT).await {
                 Ok(_) if self.dice.permille(300) => self.signal_flow(FLOWS[0], id).await,
-                // The operator can cancel a delayed job whose answer was lost. The cluster then refuses the repeat.
+                // This refusal is expected: the answer to a delayed job was lost, the operator cancelled the job, and
+                // the cluster refuses the retry.
                 Err(refused) if kind < 2 && refused.to_string().contains("id_conflict") => {}
                 Err(refused) if !is_explained(&refused.error) => self.fail(&format!("{id}: {refused}")),
                 _ => {}
@@ -171,7 +172,7 @@ impl Program {
         }
     }
 
-    /// Takes turns as a pulling worker and as a member, until each crash.
+    /// Works on the queue alternately by pulling and as a group member, and switches after each simulated crash.
     async fn serve_flows(self, queue: &'static str, knows_steps: bool) {
         let group = self.client.group(queue, QUEUE_GROUP);
         loop {
@@ -244,7 +245,8 @@ impl Program {
 
     /// Retries the dead jobs until all have ended, and then deletes the queues. Never returns.
     async fn clear_flows(&self) {
-        // An unanswered deletion may have taken effect after the queue was declared again.
+        // Declare the queues once more, because a deletion that got no answer may have taken effect after the last
+        // declaration.
         for queue in FLOWS {
             self.declare_flows(queue).await;
         }

@@ -90,7 +90,8 @@ impl Program {
                     SubscriptionEvent::Skipped { from: Some(from), to }
                         if (after..=after.max(skipped)).contains(&from) && to > from =>
                     {
-                        // Retention may take another step between the notice and the subscription with `--kept`.
+                        // Allow a skip up to the newest Lamport time: retention may delete more between this notice and
+                        // the new subscription with `--kept`.
                         skipped = skipped.max(to).max(self.oracle().newest_lamport());
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}

@@ -127,7 +127,7 @@ impl Program {
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
-    /// Takes turns as a pulling worker and as a member, until each crash.
+    /// Works on the queue alternately by pulling and as a group member, and switches after each simulated crash.
     async fn serve_tasks(self) {
         loop {
             sleep(PAUSE).await;

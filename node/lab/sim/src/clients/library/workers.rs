@@ -30,8 +30,8 @@ const ACK_TIMEOUT_MS: u64 = 300;
 const KEYS: [&str; 12] = ["a", "a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 impl Clients {
-    /// Starts a publisher, a reader and members with the released verbs. The workers follow after `delay`, and their first
-    /// request switches the log to format 3.
+    /// Starts a publisher, a reader and group members that use the older, released commands. The workers start after
+    /// `delay`, and their first request switches the log to format 3.
     pub(crate) fn start_workers(cluster: &Cluster, delay: Duration) -> Self {
         let clients = Self::idle(cluster, 2);
         tokio::spawn(clients.publisher(0).run());

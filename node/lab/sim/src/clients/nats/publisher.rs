@@ -13,7 +13,7 @@ const DISK_FULL: u64 = 10_077;
 /// The messages of a burst that are not acknowledged yet.
 pub(crate) struct Burst {
     messages: Vec<StreamMessage>,
-    /// The floor of the stream before the burst was first sent.
+    /// The stream's floor (the highest sequence that any client had seen) before the burst was first sent.
     floor: u64,
     /// Whether a node has refused one of the messages because of a full disk.
     pub has_met_full_disk: bool,
@@ -62,7 +62,7 @@ impl Program {
                 message.clone(),
             ));
         }
-        // An impatient client repeats messages that are still on their way.
+        // Sometimes use a very short timeout, so that the client resends messages that are still in flight.
         let patience = Duration::from_millis(self.dice.pick(&[2, 500, 500, 500, 2_000, 2_000]));
         let mut previous = 0;
         for _ in 0..sent.len() {

@@ -1,4 +1,5 @@
-//! Watches a bucket with an ordered consumer. A heartbeat must not hide an update.
+//! Watches a bucket with an ordered consumer. The node must not send a heartbeat while it still owes the watcher an
+//! update.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,7 +11,7 @@ use crate::{count::Count, say};
 const HEARTBEAT_MS: u64 = 100;
 /// At a heartbeat, the watcher must have every update that was known this long ago (`docs/nats.md` says two seconds).
 const STALE_US: u64 = 2_000_000 + 2 * HEARTBEAT_MS * 1_000;
-/// The watcher gives up a node that is silent for so long.
+/// The watcher disconnects from a node that has sent nothing for this long.
 const SILENCE: Duration = Duration::from_secs(1);
 /// The id of the inbox for the deliveries. Requests have higher ids.
 const DELIVERIES: u64 = 0;
@@ -43,7 +44,7 @@ impl Program {
         let (mut seen, mut last, mut heard_us) = (BTreeMap::new(), (0, 0), world.now_us());
         while self.home.is_some() || !self.dice.permille(20) {
             let received = conn.next(SILENCE).await?;
-            // A process that was paused may have held the message back.
+            // Check whether the message came on time, because a paused process may have sent it late.
             let is_punctual =
                 world.now_us() - std::mem::replace(&mut heard_us, world.now_us()) < 2 * HEARTBEAT_MS * 1_000;
             if let Some(update) = received.delivered(BUCKET) {

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) struct Conn {
     pub node: String,
     stream: BufReader<ClientStream>,
-    /// The start of the connection's inboxes.
+    /// The common prefix of the subjects of this connection's inboxes.
     prefix: String,
     last_sid: u64,
 }

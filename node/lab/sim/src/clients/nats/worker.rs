@@ -8,7 +8,7 @@ use crate::{clients::TIMEOUT, say};
 
 impl Program {
     pub(crate) async fn work(mut self, consumer: Consumer) {
-        // A worker that stays with one node almost always has a pull waiting there.
+        // A worker that stays with one node pauses only briefly, so that it almost always has a pull waiting there.
         let longest_pause_ms = if self.home.is_some() { 10 } else { 400 };
         loop {
             sleep(self.dice.pause(0, longest_pause_ms)).await;
@@ -16,7 +16,8 @@ impl Program {
         }
     }
 
-    /// Makes one pull, waits for its end, and answers its messages. `careless` of 1,000 messages are not acknowledged.
+    /// Makes one pull, waits for its end, and answers its messages. `careless` is the share of messages that it does
+    /// not acknowledge, in thousandths.
     pub(crate) async fn pull(&mut self, consumer: Consumer, batch: u64, careless: u64) -> Option<()> {
         let mut conn = self.connection().await;
         let (stream, name, world) = (consumer.stream(), consumer.name(), self.world());

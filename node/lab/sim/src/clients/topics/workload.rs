@@ -1,7 +1,7 @@
 //! Makes random requests, in the form of the records that must then appear in the log.
 //!
-//! The nodes apply `max_bytes` and `max_age` exactly only if these are small and were set before the records came. So
-//! the topics that have them always have them.
+//! The nodes apply `max_bytes` and `max_age` exactly only if these limits are small and were set before the records
+//! arrived. A topic that uses these limits therefore has them from its creation on.
 
 use wiber_protocol::{
     record::{Delay, Extras, Record},
@@ -39,7 +39,8 @@ impl Workload {
             self.change(AGING, create(Setting::MaxAgeMs(Some(1_500)), false)),
         ];
         if self.dice.permille(300) {
-            // From now on, retention must spare a topic of the other clients, with its records of format 1.
+            // Give one topic of the other clients its own settings. From then on, the cluster's retention must not
+            // delete that topic's records, including those of format 1.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
             requests.push(self.change(TOPICS[2], TopicOp::Set(settings)));
         }

@@ -34,7 +34,7 @@ pub(super) enum Exit {
     Leave,
     Fail,
     Reject,
-    /// A child of this join has no result.
+    /// The job fails because a child of the named join has no result.
     Blame(String),
     Defer,
     Crash,
@@ -321,7 +321,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The values are so small that they fit into one page.
+    /// Reads the job's stored steps with a single request: their values are so small that they fit into one page.
     pub(super) async fn read(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
         let page = self.group.steps(self.receipt, name, 0).await;
         Ok(self.program.endure(page).ok_or(Exit::Leave)?.steps)
@@ -356,10 +356,10 @@ impl<'a> Run<'a> {
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.whim() {
-            // The parent can also die without naming the join. Its retry must cover the join all the same.
+            // Sometimes fail the parent without naming the join. A retry of the parent must still cover the join.
             _ if lacks_result && insists && self.program.dice.permille(300) => Err(Exit::Reject),
             _ if lacks_result && insists => Err(Exit::Blame(name)),
-            // A worker of an older library does not name the join.
+            // Fail without naming the join, as a worker with an older library does.
             40..55 if lacks_result => Err(Exit::Reject),
             55.. if lacks_result => Err(Exit::Blame(name)),
             _ => Ok(()),

@@ -43,7 +43,7 @@ struct FeaturePairRun {
     pair: Pair,
     /// How many features of the pair have begun.
     begun: AtomicUsize,
-    /// Whether the handler must reject its job, so that the job holds its key.
+    /// Whether the handler must reject its job, so that the dead job blocks its key.
     rejects: AtomicBool,
     /// Whether the handlers may end.
     is_over: AtomicBool,
@@ -127,7 +127,7 @@ impl FeaturePairRun {
     fn job(&self, id: &str) -> NewJob {
         let padding = ".".repeat(match (self.has(Feature::FullDisk), id) {
             (false, _) => 0,
-            // The reserve rarely has room for this result.
+            // Make the child's result so large that it rarely fits into the disk reserve.
             (true, CHILD) => 600_000,
             (true, _) => 600,
         });
@@ -225,7 +225,8 @@ impl FeaturePairRun {
             AwaitedInput::Nothing => {}
             AwaitedInput::Signal => program.signal_flow(self.queue, id).await,
             AwaitedInput::Operator => {
-                // The job that has taken the unique name waits for the key of this job.
+                // If the retry is skipped, cancel this job: another job has taken its unique name, and waits for this
+                // job's key.
                 if program.endure(job.retry().await).is_some_and(|of| of.skipped > 0) {
                     program.endure(job.cancel().await);
                 }
@@ -289,8 +290,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Changes the queue's settings for `feature`. Around a join, the order may be turned off again. In log format 5, parent and
-    /// child then wait for each other until the switch.
+    /// Changes the queue's settings for `feature`. If the pair includes a join, order by key may be turned off again.
+    /// In log format 5, parent and child then wait for each other until the log switches to the next format.
     async fn configure(&self, feature: Feature) {
         let (program, mut changes) = (&self.program, GroupChanges::default());
         let is_older = program.oracle().log_format() < FLOWS_FORMAT;
@@ -320,7 +321,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// The long deadline avoids an unknown outcome, whose request could take effect after the next change.
+    /// Changes the group's settings with a long deadline. A request that timed out could take effect after the next
+    /// change.
     async fn set(&self, changes: GroupChanges) {
         if changes == GroupChanges::default() {
             return;

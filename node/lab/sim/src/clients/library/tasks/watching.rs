@@ -1,4 +1,5 @@
-//! The clients that read the records of tasks, wait for their ends, and look for their notes where none may be.
+//! The clients that read the details of jobs and wait for jobs to end. They also check that the jobs' hidden records
+//! (notes) never reach a subscription.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,7 +49,8 @@ impl Program {
         }
     }
 
-    /// Begins a wait, with the library or at any node. It has no timeout, which would hide a missed end.
+    /// Starts waiting for a job to end, through the library or directly at any node. The wait has no timeout, because a
+    /// timeout would hide a missed notification.
     pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: RequestKind) {
         if !self.has_records() {
             return;
@@ -108,7 +110,7 @@ impl Program {
         }
     }
 
-    /// Returns the Lamport time after which to go on.
+    /// Reads some records after the Lamport time `after`. Returns the Lamport time after which the next read continues.
     async fn read_some_records(&self, mut after: u64) -> Option<u64> {
         let mut wire = self.clients.connect(&self.dice)?;
         wire.send(&format!("SUBSCRIBE > --after {after}")).await?;

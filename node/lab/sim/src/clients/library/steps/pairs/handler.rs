@@ -1,5 +1,5 @@
-//! The workers of a meeting. The handler of the main job or its first child does its part of each feature that begins, and
-//! extends its job meanwhile. All other jobs end at once.
+//! The workers that test a pair of features. The handler of the main job or of its first child performs its part of
+//! each feature that begins, and extends its job's deadline meanwhile. All other jobs end at once.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -22,12 +22,13 @@ const JOIN: &str = "parts";
 const PLAIN_JOIN: &str = "plain";
 
 impl FeaturePairRun {
-    /// Never returns.
+    /// Runs a worker for the pair's queue. Never returns.
     pub(super) async fn serve(&self) {
         let program = &self.program;
         let group = program.client.group(self.queue, QUEUE_GROUP);
         loop {
-            // A late extension is accepted only while no other worker takes the job.
+            // To test timeouts, sometimes pause past the ack timeout. The late extension is accepted only if no other
+            // worker has taken the job.
             let longest_ms = if self.has(Feature::Timeout) {
                 3 * ACK_TIMEOUT_MS
             } else {
@@ -94,7 +95,8 @@ impl FeaturePairRun {
     /// Lists children with the options of the pair, or plain children if the cluster refuses those.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
         let (program, ids) = (&self.program, [CHILD, "sibling"]);
-        // In log format 5, turning on order by key later can block a child that has a key.
+        // In log format 5, do not use children with a key if the second feature turns on order by key, because that can
+        // block such a child.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
         if is_safe && run.read(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {
@@ -125,7 +127,8 @@ impl FeaturePairRun {
         run.act(PLAIN_JOIN, join).await
     }
 
-    /// Keeps the job for a moment. After a cancellation, the handler takes its time to stop, as one in a long call does.
+    /// Extends the job's deadline once. After a cancellation, the handler is slow to stop, like a handler inside a long
+    /// call.
     async fn extend(&self, run: &Run<'_>) -> Result<(), Exit> {
         for _ in 0..LAST_EXTENSIONS {
             let extended = run.group.extend(run.receipt).await;
