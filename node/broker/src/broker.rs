@@ -91,18 +91,19 @@ pub struct Broker {
     /// The source of status reports. This is `board`, unless a test replaces it.
     pub(crate) source: Arc<dyn StatusSource>,
     stamper: Arc<Stamper>,
-    /// Before log format 3, the coordinators of the consumer groups that have members on this node.
+    /// The coordinators of the consumer groups that have members on this node. Only used before log format 3.
     coordinators: Arc<Coordinators>,
     pull_turns: WatchPermits,
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
-    /// The relayed texts, each with a number for its session. The first listener creates the channel.
+    /// Broadcasts the texts that sessions relay to each other, as `(id of the sending session, text)`. The first
+    /// listener creates the channel.
     pub(crate) relay: std::sync::OnceLock<tokio::sync::broadcast::Sender<(usize, String)>>,
     pub audit: Arc<Audit>,
-    /// The last result of [`Self::watch_groups`].
+    /// The groups that are in trouble, as last found by [`Self::watch_groups`].
     pub(crate) troubles: Mutex<Arc<Findings>>,
-    /// The budget for the input of all clients.
+    /// The memory budget for the input of all clients.
     pub(crate) input: MemoryBudget,
     pub(crate) output: Arc<OutputBudget>,
     server: Arc<Server>,
@@ -161,7 +162,8 @@ impl Broker {
         Ok(replica)
     }
 
-    /// Returns the streams that this node knows. The caller must hold no lock of the state.
+    /// Returns the routing table of the streams that this node knows. The caller must not hold a lock on the replicated
+    /// state.
     pub(crate) fn routes(&self) -> Arc<Routes> {
         let replica = self.replica();
         replica.map_or_else(Arc::default, |replica| self.routes.current(&replica))

@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 /// A value with more characters is truncated in the report.
 const MAX_VALUE_CHARS: usize = 100;
-/// A warning names this many keys, and counts the rest.
+/// The warning about differing settings lists at most this many keys by name, and gives only the number of the others.
 const NAMED_KEYS: usize = 3;
 
 /// The differences between the members' `cluster.yaml` files.

@@ -129,7 +129,7 @@ impl VoterConfigs<'_> {
 mod tests {
     use super::{MemberConfig::*, *};
 
-    /// A file in which the age and the limit of topics are both `value`.
+    /// Returns a configuration summary in which both the retention age and the maximum number of topics are `value`.
     fn file(value: u64) -> Arc<FileSummary> {
         let mut file = FileSummary::default();
         (file.policy.max_age_ms, file.limits.topics) = (Some(value), value);
@@ -140,7 +140,7 @@ mod tests {
         Says(file(value))
     }
 
-    /// Returns the age and the limit that follow 30, on the first voter.
+    /// Returns the `(retention age, topic limit)` that the first voter decides on, if both were 30 before.
     fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
         let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),

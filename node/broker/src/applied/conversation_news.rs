@@ -16,13 +16,14 @@ use wiber_protocol::{
 /// Maximum size of the kept news. Above this size, the oldest news is dropped, and readers that missed it are told about the
 /// loss.
 const MAX_BYTES: usize = 8 << 20;
-/// A page ends with the log entry at which it reaches this size.
+/// The size limit of a page of news. The limit is checked only between log entries, so a page never splits an entry's
+/// news.
 const PAGE_BYTES: usize = 128 << 10;
 
 #[derive(Default)]
 pub(crate) struct ConversationNews {
     kept: Mutex<RecentNews>,
-    /// Changes with each news item and each removal of a user.
+    /// Notifies readers whenever a news item is added or a user is removed.
     pub changed: watch::Sender<()>,
 }
 
@@ -74,7 +75,8 @@ fn news_of(record: &Record, outcome: PublishOutcome) -> Option<News> {
 }
 
 impl RecentNews {
-    /// Adds a news item. It replaces its predecessor in the same entry if only their offsets differ.
+    /// Adds a news item. If the previous item is from the same log entry and differs only in its offset, updates that
+    /// item instead.
     fn push(&mut self, log_index: u64, news: News) {
         if let Some((at, last)) = self.news.back_mut()
             && (*at, last.kind, &last.channel, &last.user)
@@ -95,7 +97,8 @@ impl RecentNews {
 }
 
 impl ConversationNews {
-    /// Notes an applied entry. Must be called for each entry, before it is announced as applied.
+    /// Records the conversation changes of an applied log entry. Must be called for each entry, before the entry is
+    /// announced as applied.
     pub(crate) fn note(&self, log_index: u64, records: &[Record], outcomes: &[PublishOutcome]) {
         let (mut kept, mut has_changed) = (self.kept.lock(), false);
         kept.floor.get_or_insert(log_index.saturating_sub(1));
@@ -129,7 +132,8 @@ impl ConversationNews {
             lost: after < floor,
             ..NewsPage::default()
         };
-        // A reader that has lost news reloads the conversation list, so it needs none of the earlier news.
+        // If the reader has missed news that was already dropped, skip all news up to now. Such a reader reloads the
+        // whole conversation list anyway.
         page.next.log_index = if page.lost { applied.max(floor) } else { after };
         let (first, mut size) = (kept.news.partition_point(|(at, _)| *at <= page.next.log_index), 0);
         for (at, news) in kept.news.range(first..) {

@@ -13,8 +13,8 @@ use wiber_state::Delivery;
 use self::recent::RecentResults;
 use crate::platform::runtime;
 
-/// Maximum number of results that wait for one task. Further results are dropped, and their messages are delivered
-/// again after their acknowledgement timeout.
+/// Maximum number of delivery results that are queued for one consumer's task. Further results are dropped, and their
+/// messages are delivered again after their acknowledgement timeout.
 const QUEUED_DELIVERIES: usize = 16;
 /// The mask for the low bits of a request's id (its `receiver`). The low bits number the requests of one task. The high
 /// bits identify the task's mailbox.
@@ -28,14 +28,14 @@ fn mailbox_of(receiver: u64) -> u64 {
 pub(crate) struct Deliveries {
     pub news: super::news::NewsQueue,
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
-    /// The recent results of requests that other nodes made.
+    /// The results of the delivery requests that other nodes made recently.
     recent: Mutex<RecentResults>,
     /// The latest reading of the replicated clock: `(time in milliseconds, local instant at which this node applied
     /// it)`.
     clock: Mutex<Option<(u64, Instant)>>,
 }
 
-/// Receives the results of one task's requests.
+/// The inbox of one NATS consumer's task. It receives the result of each delivery request that the task has made.
 pub(crate) struct Mailbox {
     id: u64,
     requests: u64,

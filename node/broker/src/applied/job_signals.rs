@@ -111,7 +111,7 @@ impl Listener {
             .pop_first()
     }
 
-    /// Waits until [`Self::take`] has a tag.
+    /// Waits until at least one wait has been woken, so that [`Self::take`] returns its tag.
     pub(crate) async fn woken(&self) {
         while self.signals.0.lock().listeners[&self.number].0.is_empty() {
             self.woken.notified().await;

@@ -14,8 +14,8 @@ use tokio::sync::{Notify, watch};
 use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
-/// Maximum number of changes that wait to be committed. Further changes are dropped. If an answer is dropped, its
-/// record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
+/// Maximum number of changes that wait to be committed. Further changes are dropped. If a member's answer (such as a
+/// nack) is dropped, the record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
 const MAX_POSTED: usize = 65_536;
 
 /// The flags and counters of one group member, shared by the async tasks that serve the member.

@@ -7,7 +7,8 @@ use tokio::sync::Notify;
 use wiber_protocol::ids::LogId;
 use wiber_state::StreamEvent;
 
-/// Maximum size of the queue. Further news is dropped, like any core NATS message that is not read in time.
+/// Maximum size of the queued stream events. Further events are dropped, like any core NATS message that is not read in
+/// time.
 const MAX_BYTES: usize = 32 << 20;
 
 #[derive(Default)]
@@ -24,7 +25,8 @@ struct Entry {
 }
 
 impl NewsQueue {
-    /// Queues the news of an entry. `entry_bytes` counts towards the limit, because the news keeps the whole entry in memory.
+    /// Queues the stream events (`news`) of a log entry. `entry_bytes` counts towards the size limit, because the
+    /// events keep the whole entry in memory.
     pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<StreamEvent>) {
         let (entries, total) = &mut *self.entries.lock();
         if !news.is_empty() && *total < MAX_BYTES {

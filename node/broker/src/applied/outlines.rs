@@ -57,7 +57,7 @@ impl Default for Outlines {
 }
 
 impl Outlines {
-    /// Forgets all entries, because they may contain erased records.
+    /// Empties the cache, because the cached entries may contain records that have since been erased.
     pub(crate) fn clear(&self) {
         self.records.clear();
         self.places.clear();
@@ -66,8 +66,8 @@ impl Outlines {
         self.directories.clear();
     }
 
-    /// Returns the semaphore that readers of neighbouring offsets share. They read in turn, so that a later reader finds the
-    /// entry cached.
+    /// Returns the semaphore that readers of neighbouring offsets share. It makes them read one at a time, so that a
+    /// later reader finds the entry cached.
     pub(crate) fn turn(&self, unread: &Selection) -> &Semaphore {
         let run = unread.created_index.unwrap_or(0) + unread.next_offset() / NEIGHBOURS;
         &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]
@@ -97,7 +97,7 @@ impl Outlines {
         self.chunks.put(key, chunk.detach(), chunk.into());
     }
 
-    /// Returns whether [`Self::directory`] would have to search the entry.
+    /// Returns whether [`Self::directory`] would have to scan the entry to build the directory of its topics.
     pub(crate) fn lacks_directory(&self, entry: &Entry) -> bool {
         Directory::is_needed_for(entry) && self.directories.get(&entry.log_id.index).is_none()
     }

@@ -153,7 +153,8 @@ impl Watermarks {
         }
     }
 
-    /// Like [`Self::topic`], for patterns.
+    /// Registers a reader that is woken when a new record matches one of `patterns`. As with [`Self::topic`], read the
+    /// existing records only after this call.
     pub(crate) fn patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
         PatternWatch::new(&self.patterns, patterns)
     }

@@ -33,7 +33,7 @@ impl wiber_storage::Observer for FlushObserver {
             tracing::warn!(target: "storage", "slow flush: {bytes} bytes took {} ms", elapsed.as_millis());
         }
         let before = self.newest.send_replace(last_index);
-        // `bytes` is 0 if entries were only removed from the log. That is not a flush.
+        // Count a flush only if bytes were written. `bytes` is 0 if entries were only removed from the log.
         if bytes > 0 {
             local.counters.flush_times.record(elapsed);
         }
@@ -58,7 +58,7 @@ impl wiber_storage::Observer for FlushObserver {
 
     fn failed(&self, error: &str) {
         tracing::error!(target: "storage", "{error}");
-        // If the channel is full, it already contains an error, and one error is enough to stop the node.
+        // Ignore a full channel: it then already contains an error, and one error is enough to stop the node.
         drop(self.fatal.try_send(error.to_owned()));
     }
 }

@@ -215,7 +215,8 @@ fn known_names(local: &LocalNode) -> Arc<Names> {
     names
 }
 
-/// Returns what `/status` shows until the first round of probes has ended.
+/// Returns the state of cluster formation that `/status` shows until the first round of probing the other nodes has
+/// ended.
 fn first_formation(local: &LocalNode) -> Formation {
     match local.identity.formed() {
         Some(_) => Formation::Formed,

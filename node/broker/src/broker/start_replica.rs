@@ -342,8 +342,8 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     }
 }
 
-/// Returns the last entry of an unfinished cut, if there is one. A cut first saves a snapshot and then deletes the
-/// log's start, so a crash in between leaves it unfinished.
+/// Returns the last entry to delete, if a cut (a deletion of the log's start) is unfinished. A cut first saves a
+/// snapshot and then deletes the entries, so a crash in between leaves it unfinished.
 fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep

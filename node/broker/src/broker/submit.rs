@@ -28,7 +28,7 @@ pub(crate) struct Write {
     pub records: Vec<Record>,
     /// The records' share of the memory budget [`Broker::input`], held until they have a result.
     pub memory: Option<OwnedSemaphorePermit>,
-    /// Whether every node traces every step of the records.
+    /// Whether these records are traced in full: every node then logs each step of their processing.
     pub is_followed: bool,
     /// If true, the commit timeout starts only once the records are queued for a leader. This is for publishers that do
     /// not always ask for a reply, and so would not notice a timeout.
@@ -44,8 +44,8 @@ pub(crate) enum Route {
     /// A leader that has a majority, and whose link with this node works in both directions. The value is the deadline
     /// for finding such a leader.
     Working(Instant),
-    /// Like `Working`, but this node need not hear from the leader. A link can fail in one direction only, so the
-    /// records may still arrive.
+    /// Like `Working`, but this node need not receive anything from the leader. A link can fail in one direction only,
+    /// so the records may still arrive.
     Reachable(Instant),
 }
 

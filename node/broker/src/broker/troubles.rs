@@ -22,7 +22,7 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The shortest and the longest pause between two rounds. An idle node waits for the longest.
+/// The shortest and the longest pause between two checks of all groups. An idle node uses the longest pause.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// After each round of sampling, the task pauses this many times as long as the round took, which limits its CPU use.
 /// `PAUSES` gives the shortest and longest pause.

@@ -32,8 +32,8 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest of the budget is reserved for subscribers with
 /// small messages, so that they never queue behind many large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// The part of the budget that unsent output must leave free for reads. If the output leaves less, a read that waits
-/// for memory disconnects stalled clients. If it leaves enough, the read just waits for other reads to release their
+/// The part of the budget that unsent output must leave free for reading from the log. If less is free, a read that
+/// waits for memory disconnects stalled clients. Otherwise, the read just waits for other reads to release their
 /// reservations.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
@@ -150,7 +150,8 @@ impl OutputBudget {
         self.reserved.fetch_update(Relaxed, Relaxed, within).is_ok()
     }
 
-    /// Reserves `bytes` if there is room. A large page must not overtake readers that already wait for memory.
+    /// Reserves `bytes` if the budget has enough free memory. A large page must not overtake readers that already wait
+    /// for memory.
     fn try_reserve(&self, bytes: usize, is_small: bool) -> bool {
         if is_small {
             self.try_add(bytes, MAX_BYTES)
@@ -159,7 +160,7 @@ impl OutputBudget {
         }
     }
 
-    /// Waits for room and reserves `bytes`.
+    /// Waits until the budget has enough free memory, and reserves `bytes`.
     async fn reserve(&self, bytes: usize) {
         let _turn = self.turn.acquire().await;
         let mut next_search = Instant::now();

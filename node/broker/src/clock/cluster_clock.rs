@@ -185,7 +185,8 @@ impl ClusterClock {
         let result = work(&mut clock_sync);
         *self.reading.write() = clock_sync.reading();
         if clock_sync.cluster_steps() != steps {
-            // Cluster time was set, so [`Self::moment`] may now return an earlier time than before.
+            // Reset the lower bound that keeps cluster time from going back. Cluster time was set, so [`Self::moment`]
+            // may now return an earlier time than before.
             self.latest_returned_ns.store(i64::MIN, Relaxed);
         }
         result
@@ -232,8 +233,8 @@ mod tests {
         let moment = clock.moment();
         assert_eq!((moment.corrected_us, moment.synchronised), (3_000_000, true));
         assert!(moment.error_bound_us <= 2);
-        // The node is unsynchronised until it notices that the wall clock was set back. Cluster time continues without
-        // a jump.
+        // After the wall clock is set back, the node is unsynchronised until it notices the change. Cluster time
+        // continues without a jump.
         manual.set_wall_us(0);
         manual.advance_us(1_000);
         assert!(!clock.moment().synchronised);

@@ -54,19 +54,21 @@ pub struct Lamport {
 struct Shared {
     path: PathBuf,
     files: Box<dyn AtomicFiles>,
-    /// The last value that a caller has taken. If it is above `ceiling`, the caller waits for the next ceiling.
+    /// The last clock value that was handed to a caller. If it is above `ceiling`, that caller waits until a higher
+    /// ceiling is on disk.
     value: AtomicU64,
     /// The highest value that is reserved on disk. The clock never returns a value above it.
     ceiling: AtomicU64,
-    /// When `value` passes this threshold, the next ceiling is requested.
+    /// When `value` passes this threshold, the clock starts to reserve the next block of values on disk.
     refill_at: AtomicU64,
     /// The number of values of peers that were rejected because they were not plausible.
     refused: AtomicU64,
     /// How many messages were received at a Lamport time that was not later than their sending time.
     behind: AtomicU64,
-    /// Whether the clock has no values left because the next ceiling could not be written.
+    /// Whether the clock has used up its reserved values, and the write that would reserve more has failed.
     stalled: AtomicBool,
-    /// Whether the clock has no values left and the write of the next ceiling hangs. See [`Lamport::is_late`].
+    /// Whether the clock has used up its reserved values, and the write that reserves more hangs. See
+    /// [`Lamport::is_late`].
     is_late: AtomicBool,
     /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
     has_reserved_space: Mutex<bool>,
@@ -269,7 +271,7 @@ impl Shared {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
                 reserver.asked = true;
-                // Callers with a value up to the current ceiling need not wait for the next one.
+                // Until the next ceiling is written, let values up to the current ceiling pass without waiting.
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();

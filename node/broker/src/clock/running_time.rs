@@ -112,7 +112,8 @@ mod tests {
     fn a_suspended_process_does_not_count_the_time_before_its_next_beat() {
         let time = RunningTime::new(0);
         time.beat(50 * MS);
-        // The process was suspended for a minute. Another task may ask before the beat.
+        // The process was suspended for a minute. Another task may read the clock before the next `beat`, and must not
+        // see that minute either.
         assert_eq!(time.at(60_000 * MS), 120 * MS);
         time.beat(60_000 * MS);
         assert_eq!(time.at(60_010 * MS), 130 * MS);
@@ -130,7 +131,8 @@ mod tests {
         assert_eq!(silence.starved, Duration::from_millis(440));
     }
 
-    /// Otherwise a follower on a machine that is overloaded for ever would never elect a leader.
+    /// The clock must still advance a little. Otherwise, a follower on a permanently overloaded machine would never
+    /// start an election.
     #[test]
     fn the_time_of_a_starved_process_goes_on_slowly() {
         let time = RunningTime::new(0);

@@ -88,7 +88,8 @@ pub fn force(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // A service's command line may contain leftover options, but never `--prepare`. So `--prepare` indicates a new request.
+    // Treat giving up another entry as a new request only if `--prepare` is set too. Other options may be left over in
+    // a service's command line, but `--prepare` never is.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
@@ -112,8 +113,8 @@ pub fn force(
         return Ok(identity);
     }
     if let Some(from) = given_up.filter(|_| !is_cut) {
-        // The operator has probably repeated the command. Running it again would delete everything that the new cluster has
-        // stored.
+        // Fail if the entry to give up is the new cluster's founding entry: the operator has probably repeated the
+        // command. Running it again would delete everything that the new cluster has stored.
         if other_entry.is_none() {
             bail!(
                 "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \
@@ -243,7 +244,7 @@ fn refuse_older(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Re
     let ends = answering.values().map(|status| {
         let term = status.terms.last().map(|run| run.term);
         let term = term.or(status.tail.last().map(|entry| entry.term));
-        // A log whose entries are all deleted names no term.
+        // A member reports no term if all entries of its log are deleted. Assume this node's last term then.
         let end = LogId {
             term: term.unwrap_or(last.term),
             index: status.last_log_index,
@@ -355,9 +356,9 @@ mod tests {
         assert!(!check(&[&[1, 2, 3]], &[2]));
         assert!(check(&[&[1, 2, 3, 4, 5]], &[2]));
         assert!(!check(&[&[1, 2, 3, 4, 5]], &[2, 3]));
-        // The others are a majority without this node, which is not a voter.
+        // Refused: the other nodes are a majority even without this node, which is not a voter.
         assert!(!check(&[&[2, 3, 4]], &[2, 3]));
-        // A copy of a cluster of one node.
+        // Allowed: this node is a copy of a single-node cluster.
         assert!(check(&[&[1]], &[]));
         // During a change of voters, both the old and the new voters need a majority.
         assert!(check(&[&[1, 2, 3], &[1, 4, 5]], &[2]));

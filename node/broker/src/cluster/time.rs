@@ -73,7 +73,7 @@ struct Task {
     voters: Option<Voters>,
     own_crc: u32,
     update_due_ns: i64,
-    /// The injected error of the wall clock at the last update.
+    /// How far injected faults had shifted the wall clock at the last update of cluster time.
     injected_ns: i64,
     log_due_ns: i64,
 }

@@ -13,7 +13,8 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError  # type: ignore[import-not-found]  # The type checker has another environment.
 
-# These zones change at 01:00 UTC, at 02:00, at midnight, in the south, by half an hour, and never.
+# In order, these zones change their clocks at 01:00 UTC, at 02:00, at midnight, in the southern hemisphere, by half an
+# hour, and never.
 ZONES = "Europe/Berlin Europe/London America/New_York America/Havana America/Santiago Australia/Sydney Australia/Lord_Howe Asia/Kolkata UTC"
 MONTHS, DAYS = ["jan", "FEB", "mar", "Apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"], ["sun", "MON", "tue", "wed", "Thu", "fri", "sat"]
 YEAR_2024 = 1_704_067_200
@@ -50,10 +51,10 @@ for _ in range(int(sys.argv[1])):
     ours = theirs = dice.choice([five, five, f"{field(0, 59, 0.05)} {five}"])
     is_fixed = "*" not in (minute[0], hour[0])
     if ours != five and jumps and is_fixed:
-        # cronsim follows Debian's rule for the change of the clocks only with five fields.
+        # Give cronsim five fields, because only then does it follow Debian's rule for daylight saving changes.
         ours, theirs = f"0 {five}", five
     if zone.key == "Australia/Lord_Howe" and not is_fixed:
-        # cronsim steps over matches when the clocks change by half an hour.
+        # Skip this case: cronsim misses matches when the clocks change by half an hour.
         continue
     start = YEAR_2024 + dice.randrange(366 * 86_400)
     if jumps and dice.random() < 0.8:
@@ -61,9 +62,11 @@ for _ in range(int(sys.argv[1])):
     try:
         found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, zone)), 12))
         if any(time.hour != datetime.fromtimestamp(time.timestamp(), zone).hour for time in found):
-            # With `*` in the minute or the hour, cronsim can return a midnight that the clocks skip.
+            # Skip this case: with `*` in the minute or the hour, cronsim can return a midnight that a daylight saving
+            # change skips.
             continue
-        # From a start within a repeated hour, cronsim also returns times of the first pass. Zones may change their rules after 2025.
+        # Drop the runs up to the start: if the start is in a repeated hour, cronsim also returns times of that hour's
+        # first occurrence. Drop the runs after 2025 too, because zones may change their rules.
         runs = [str(run) for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
     except CronSimError:
         runs = ["never"]

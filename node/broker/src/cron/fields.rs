@@ -16,7 +16,7 @@ pub(super) const FIELDS: [Field; 6] = [
     ("month", 1, 12, "jan feb mar apr may jun jul aug sep oct nov dec"),
     ("day of the week", 0, 7, "sun mon tue wed thu fri sat"),
 ];
-/// The positions in [`FIELDS`].
+/// The index of each cron field in [`FIELDS`].
 pub(super) const HOUR: usize = 2;
 pub(super) const DATE: usize = 3;
 pub(super) const MONTH: usize = 4;
@@ -117,7 +117,7 @@ impl MovingDay {
 /// The values that a field matches.
 #[derive(Default)]
 pub(super) struct Values {
-    /// A bit for each value.
+    /// A bit set: bit `n` is set if the field matches the value `n`.
     pub bits: u64,
     pub moving: Vec<MovingDay>,
 }

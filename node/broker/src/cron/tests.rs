@@ -1,4 +1,4 @@
-//! Tests both dialects by examples, and compares that of Debian with an independent library.
+//! Tests both cron dialects with examples, and compares the Debian dialect with an independent library.
 
 use std::process::Command;
 
@@ -252,7 +252,7 @@ fn every_zone_works_without_the_database_of_the_machine() {
     }
 }
 
-/// `WIBER_CRON_EXPRESSIONS=100000` searches longer.
+/// Set `WIBER_CRON_EXPRESSIONS=100000` to test more generated expressions.
 #[test]
 fn generated_expressions_run_when_cronsim_says() {
     let count = std::env::var("WIBER_CRON_EXPRESSIONS").unwrap_or_else(|_| "3000".to_owned());
@@ -266,7 +266,7 @@ fn generated_expressions_run_when_cronsim_says() {
         return eprintln!("skipped: cronsim is not installed");
     }
     assert!(output.status.success(), "{errors}");
-    // The number of steps over a change of the clocks: back, none, and forward.
+    // Counts the intervals between two runs by what the clocks do in them: `[go back, do not change, go forward]`.
     let mut steps = [0; 3];
     for line in str::from_utf8(&output.stdout).unwrap().lines() {
         let words: Vec<_> = line.split('\t').collect();

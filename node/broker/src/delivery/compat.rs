@@ -105,7 +105,7 @@ impl MemberHandle {
 
     /// Gives back an assigned record that was deleted before it could be sent.
     pub async fn report_deleted(&self, offset: u64) {
-        // If the coordinator has ended, the member holds no records.
+        // Ignore a failed send: if the coordinator has ended, the member no longer holds any records.
         drop(
             self.requests
                 .send(Request::Deleted {
@@ -134,7 +134,7 @@ impl Membership {
             offset,
             reply,
         };
-        // If the coordinator has ended, the member holds no records.
+        // Return false if the coordinator has ended, because the member then holds no records.
         self.requests.send(request).await.is_ok() && answer.await.unwrap_or(false)
     }
 }
@@ -161,7 +161,7 @@ enum Request {
         offset: u64,
         reply: oneshot::Sender<bool>,
     },
-    /// Acknowledgements of these offsets are in the leader's queue.
+    /// Tells the coordinator that the leader has queued acknowledgements of these offsets, which are not committed yet.
     ExpectAcks(Vec<RangeInclusive<u64>>),
     Report {
         reply: oneshot::Sender<Option<GroupReport>>,

@@ -9,7 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// For this long after the worker's `TAKEN` command, a newly sent job counts as received without a `TAKEN` of its own.
+/// After a worker's `TAKEN` command, which confirms that it has received a job, further jobs sent within this time
+/// count as received without their own `TAKEN`.
 const CONFIRMED_FOR: Duration = Duration::from_millis(5);
 /// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
 /// identifies such a library.
@@ -19,7 +20,7 @@ const PINGED_FOR: Duration = Duration::from_millis(1_500);
 /// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ends`].
 type EndedDeliveries = (u64, u64);
 
-/// The signs of life that a worker gives.
+/// How a worker shows the node that it is still running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum HeartbeatKind {
     /// The worker gives no regular signs of life, so every job that was sent counts as having reached it.

@@ -17,7 +17,8 @@ use crate::{
 /// Limits of one commit: the number of dead letters, and the size after which no further letter is added.
 const LETTERS_AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: u64 = 256 << 10;
-/// A consumer whose dead letters could not be written waits this long. Other consumers are not delayed.
+/// After a consumer's dead letters could not be written, the next attempt for that consumer waits this long. Other
+/// consumers are not delayed.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The polling interval while a dead letter is not due yet, or while this node is not the leader.
 const PERIOD: Duration = Duration::from_millis(50);

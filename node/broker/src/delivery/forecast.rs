@@ -67,7 +67,7 @@ impl DeliveryForecast {
         {
             changed = narrow.changed.clone();
         }
-        // A change and the timeout have the same consequence: the caller plans again.
+        // Ignore whether a change or the timeout ended the wait, because the caller plans again in both cases.
         drop(timeout(self.due_in.unwrap_or(longest).min(longest), changed.changed()).await);
     }
 }

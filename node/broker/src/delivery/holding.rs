@@ -146,8 +146,8 @@ impl DeadlineExtender {
                 .map(|grant| reader.answer(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
-        // A drained member can get jobs again only from log format 5 on, and only if its client has not asked for the
-        // drain.
+        // A drained member (one whose deliveries were stopped) can get jobs again only from log format 5 on, and only
+        // if its client did not ask for the stop.
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained

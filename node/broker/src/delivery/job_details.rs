@@ -252,8 +252,9 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // If a job has an error note, its dead letter was not read, so the reason may be missing. Only a worker's answer
-            // stores a note, so the reason must be `nack` or `reject`.
+            // The failure reason may be missing if the job's full error is stored as a separate record (a note),
+            // because its dead letter is then not read. Only a worker's answer stores such a note, so the reason must
+            // be `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {

@@ -1,4 +1,4 @@
-//! Reads the records that a holder has received.
+//! Reads the records that were delivered to a group member or to a pull.
 
 use std::{io, sync::Arc};
 
@@ -36,7 +36,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// Appends the `RECORD` line.
+    /// Appends this job to `out` as a `RECORD` line of the line protocol.
     pub fn write(&self, group: &str, out: &mut Vec<u8>) {
         let how = HandedOut {
             group: Some((group, self.attempt)),

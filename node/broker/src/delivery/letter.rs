@@ -180,7 +180,8 @@ pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>
     }
     let record = Record {
         topic: key.topic.clone(),
-        // Dead letters from earlier releases lack the header with the original's id.
+        // Fall back to the letter's own id, because dead letters from earlier releases lack the header with the
+        // original's id.
         id: header(&letter.record, ID).unwrap_or(&letter.record.id).to_owned(),
         headers: own_headers(&letter.record),
         group_op: None,

@@ -1,4 +1,4 @@
-//! Collects what the groups remember of one message.
+//! Collects the delivery history of one message from all groups of its topic.
 
 use std::ops::Bound;
 
@@ -10,7 +10,7 @@ use wiber_state::Key;
 
 use crate::{platform::pauses::share_thread, replica::Replica};
 
-/// The histories of this many consumers are searched under one lock of the state.
+/// Maximum number of consumers whose histories are searched before the state's lock is released.
 const STEP: usize = 64;
 
 impl Replica {

@@ -13,8 +13,8 @@ use super::mailbox_of;
 /// The maximum total weight of the remembered results, which is about 6 MB. Above this weight, the oldest results are
 /// forgotten. A node whose result was forgotten can learn it only by applying the log.
 const MAX_WEIGHT: usize = 1 << 18;
-/// Older results are forgotten, because a node that needs a result asks within seconds. Without this limit, the results
-/// of ended tasks would pile up for hours.
+/// Results older than this are forgotten, because a node that needs a result asks within seconds. Without this limit,
+/// the results of ended tasks would pile up for hours.
 const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]

@@ -33,7 +33,7 @@ use crate::{
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
-/// The pause while the clients have yet to read the messages that were already sent.
+/// How long delivery pauses while the clients have not yet read the messages that were already sent.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -64,7 +64,7 @@ struct DeliveryRound {
     turns: (usize, usize),
     /// The consumer's creation time. Set only if its replay policy is `original`.
     replays_until_us: Option<i64>,
-    /// Whether this node may request the next messages in advance.
+    /// Whether this node may make an advance request: a request that waits at the leader until new messages arrive.
     may_advance: bool,
 }
 
@@ -81,7 +81,7 @@ impl DeliveryRound {
     }
 }
 
-/// The task that delivers messages.
+/// The state of the task that delivers one NATS consumer's messages.
 struct Driver<'a> {
     served: &'a NatsConsumer,
     grants: Grants<'a>,
@@ -156,7 +156,7 @@ impl NatsConsumer {
         is_explicit == Some(true) && !self.is_local && self.replica.can_put_off()
     }
 
-    /// Loads messages. Leaves out the deleted ones.
+    /// Reads the messages at `offsets` from the log. Deleted messages are left out.
     async fn load(&self, mut offsets: Vec<u64>) -> Result<Records, DeliveryError> {
         offsets.sort_unstable();
         let (mut records, mut unread) = (Records::new(), &offsets[..]);
@@ -177,7 +177,7 @@ impl NatsConsumer {
 }
 
 impl Driver<'_> {
-    /// Does one round, or waits until one may be possible.
+    /// Runs one round of deliveries, or waits until a round may be possible.
     async fn step(&mut self) -> Result<(), DeliveryError> {
         self.advance.take_if(|_| !self.grants.has_advance());
         if self.grants.is_unsettled() {

@@ -59,7 +59,7 @@ struct OpenRequest {
     added: u64,
 }
 
-/// The result of a request.
+/// The result of a delivery request: the messages that this node may send.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
     /// The number of pulls that had arrived when the request was made. Only those pulls may get the messages. Otherwise
@@ -67,7 +67,7 @@ pub(in crate::broker) struct Granted {
     pub added: u64,
 }
 
-/// The requests of one consumer's task.
+/// Tracks the delivery requests of one consumer's task, and the granted messages that must be given back.
 pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
@@ -97,7 +97,7 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Returns whether [`Self::settle`] has work.
+    /// Returns whether [`Self::settle`] has work: grants to give back, or a request whose result is outstanding.
     pub(super) fn is_unsettled(&self) -> bool {
         (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
     }

@@ -14,10 +14,11 @@ use crate::{
 };
 
 impl Broker {
-    /// Sends the news of each applied entry that this node has written as the leader. Runs forever.
+    /// Sends the advisories and republished messages of each applied entry that this node has written as the leader.
+    /// Runs forever.
     pub(super) async fn spread_news(&self, replica: &Replica, port: &dyn NatsPort) {
         // Skip the entries that were in the log at startup. A restarted leader can continue its term, and would
-        // otherwise send their news again.
+        // otherwise send the advisories and republished messages of those entries again.
         let replayed = replica.log.last().map_or(0, |last| last.index);
         loop {
             let (entry, all) = replica.deliveries.news.next().await;

@@ -101,7 +101,7 @@ pub struct PullDemand {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
-    /// How many of the `added` pulls were willing to wait for messages.
+    /// How many of the pulls that have arrived so far (`added`) were willing to wait for messages.
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,
@@ -110,7 +110,7 @@ pub struct PullDemand {
     pub first: FirstPull,
 }
 
-/// The pull whose turn it is.
+/// The waiting pull that is next in line for a message.
 #[derive(Clone, Copy)]
 pub struct FirstPull {
     pub serial: u64,
@@ -118,7 +118,7 @@ pub struct FirstPull {
     pub expires: Option<Instant>,
 }
 
-/// A message for the receivers.
+/// A message that the broker offers to a consumer's waiting pulls.
 #[derive(Clone, Copy)]
 pub struct OfferedMessage<'a> {
     pub record: &'a Record,

@@ -112,7 +112,7 @@ impl NatsConsumer {
         Some(self.config_and_revision()?.0)
     }
 
-    /// Notes a new pull.
+    /// Tells the consumer's tasks that a client's pull request has arrived.
     pub fn note_pull(&self) {
         self.pulled.notify_one();
         self.has_demand.notify_one();

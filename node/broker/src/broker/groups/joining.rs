@@ -63,7 +63,8 @@ impl Requests<'_> {
         if replica.leader() == Leader::Unknown {
             return Err(GroupRefusal::NotLeader);
         }
-        // This node must have applied every earlier change of the group and of the log's format.
+        // Catch up with the leader first, because the checks below must see every earlier change of the group and of
+        // the log's format.
         replica.await_read_index().await?;
         let changes = joining.changes();
         if has_settings(replica, &joining.key, &changes) == Some(false) {

@@ -67,8 +67,8 @@ impl Requests<'_> {
             result: Settled::default(),
         };
         if replica.log_format.current() < 3 {
-            // Settling needs log format 3. Commit an empty request first, which either switches the format or is
-            // refused.
+            // Redriving and dropping need log format 3. Commit an empty request first, which either switches the format
+            // or is refused.
             self.change_group(
                 &request.key,
                 WorkAction::Settle {
@@ -90,8 +90,8 @@ impl Requests<'_> {
             _ => request.all(within).await,
         };
         match settled {
-            // Earlier steps have taken effect. Report an unknown result, because a refusal would tell the client that nothing
-            // has changed.
+            // Earlier commits of this request have taken effect. Report an unknown result, because a refusal would tell
+            // the client that nothing has changed.
             Err(_) if request.result.count > 0 => Err(GroupRefusal::Unknown),
             settled => settled.map(|()| request.result),
         }

@@ -229,8 +229,8 @@ impl Requests<'_> {
         match self.change_group(key, action).await {
             Ok(WorkOutcome::Done(more)) => *count += more,
             Ok(_) => {}
-            // Earlier steps have taken effect. Report an unknown result, because a refusal would tell the client that nothing
-            // has changed.
+            // Earlier commits of this request have taken effect. Report an unknown result, because a refusal would tell
+            // the client that nothing has changed.
             Err(_) if *count > 0 => return Err(GroupRefusal::Unknown),
             Err(refusal) => return Err(refusal),
         }

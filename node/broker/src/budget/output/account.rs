@@ -34,7 +34,8 @@ const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 pub struct Account {
     budget: Arc<OutputBudget>,
     held: Mutex<AccountUsage>,
-    /// Lets only one subscription at a time wait for the client to take its output. The others queue here.
+    /// Lets only one subscription at a time wait for the client to read its output. The connection's other
+    /// subscriptions queue on this semaphore.
     turn: Semaphore,
     released: Notify,
     disconnected: CancellationToken,
@@ -153,7 +154,8 @@ impl Account {
         MemoryCharge { account, bytes }
     }
 
-    /// Notes that the node begins to write the next part of its output. The client has taken all earlier parts.
+    /// Records that the node begins to write the next part of its output to the client. The client has read all earlier
+    /// parts.
     pub fn writing(&self) {
         let mut held = self.held.lock();
         held.is_writing = true;

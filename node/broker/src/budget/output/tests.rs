@@ -72,7 +72,8 @@ async fn many_subscriptions_of_one_client_share_one_limit() {
     assert!(next.now_or_never().is_some());
 }
 
-/// Regression test: a few hundred subscribers that woke together had all lagging clients disconnected.
+/// Regression test: when a few hundred subscribers woke at once, their memory reservations caused all lagging clients
+/// to be disconnected.
 #[tokio::test(start_paused = true)]
 async fn reservations_disconnect_nobody() {
     let budget = Arc::default();

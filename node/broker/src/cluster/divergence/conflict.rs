@@ -205,12 +205,13 @@ mod tests {
         for (request, expected) in [
             (append(3, None, &same), None),
             (append(3, Some((2, 4)), &uncommitted), None),
-            // The engine itself handles a previous entry that is not committed.
+            // No conflict is reported for a previous entry that is not committed, because the Raft engine handles that
+            // case itself.
             (append(3, Some((3, 6)), &[]), None),
             (append(3, Some((3, 4)), &[]), Some(4)),
-            // The same term and index, but another entry.
+            // A conflict: the entry has the same term and index, but different contents.
             (append(3, Some((2, 2)), &other), Some(4)),
-            // A former leader. The engine refuses it.
+            // No conflict is reported for an append from a former leader, because the Raft engine refuses it anyway.
             (append(1, Some((1, 2)), &other), None),
         ] {
             assert_eq!(contradicted(&log, &request).await, expected, "{request:?}");

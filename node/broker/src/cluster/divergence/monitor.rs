@@ -335,7 +335,8 @@ async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
         }
         MajorityVerdict::Outvoted(conflict) | MajorityVerdict::Undecided(conflict) => {
             let describe = |messages: &str| report::of_lone_node(histories, standing, conflict, messages);
-            // Stop serving before the messages are counted, because that can take long.
+            // Take the node out of service before counting the affected messages for the report, because counting can
+            // take long.
             set(Some(describe(
                 "This node is counting the messages that only it has",
             )));

@@ -68,7 +68,7 @@ fn others(histories: &Histories, conflict: &Conflict) -> String {
 /// index, because a node that was killed may not have learnt that they were committed.
 pub(super) async fn own_messages(replica: &Replica, from: u64) -> String {
     let committed = replica.log.durable_committed().unwrap_or(0);
-    // Right after the start, the node has not applied all committed entries yet.
+    // Wait until all committed entries are applied, which is not yet the case right after the node's start.
     replica.await_applied(committed).await;
     let last = replica.log.log().last().map_or(0, |(_, index)| index);
     let later = match last.saturating_sub(committed) {

@@ -19,7 +19,7 @@ pub(super) struct DiskSample {
     /// Changes with each flush of the log.
     pub last_flush: u64,
     pub has_unflushed: bool,
-    /// Whether the disk or the table of open files is full. The log's writer may then wait for room.
+    /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space.
     pub is_full: bool,
     /// Whether the Lamport clock has timed out while waiting for its write to the disk.
     pub is_ceiling_late: bool,
@@ -103,8 +103,8 @@ impl HangDetector {
 mod tests {
     use super::*;
 
-    /// Watches an idle log for a minute. `ends` says when a probe ends that begins in a given second. Returns the seconds in
-    /// which the verdict changes.
+    /// Simulates an idle log for a minute. `ends` maps the second in which a probe begins to the second in which it
+    /// ends. Returns the seconds in which the disk's verdict (hung or working) changes.
     fn changes(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> DiskSample) -> Vec<u64> {
         let mut judge = HangDetector::new(Duration::from_secs(6), Duration::ZERO);
         let (mut end, mut changes) = (None, Vec::new());

@@ -30,7 +30,8 @@ use crate::{
     rpc::names::Names,
 };
 
-/// The pause after the first failed [`campaign`]. The pause doubles with each further failure, up to [`LONGEST_PAUSE`].
+/// The pause after the first failed [`campaign`] for leadership. The pause doubles with each further failure, up to
+/// [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 

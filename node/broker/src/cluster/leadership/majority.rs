@@ -32,7 +32,8 @@ struct Answers {
     silent: Vec<RaftId>,
 }
 
-/// Reports when this leader loses its majority, and makes way for another leader. Runs until the engine stops.
+/// Reports when this leader loses its majority, and then pauses its heartbeats so that another leader can be elected.
+/// Runs until the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>) {
     let mut leadership = replica.raft.watch_leadership();
     loop {
@@ -101,8 +102,8 @@ fn answers(replica: &Replica) -> Answers {
     })
 }
 
-/// Sends no heartbeats for a while, so that the voters that still hear this leader can elect a new leader. Returns early
-/// when this node no longer leads.
+/// Sends no heartbeats for a while, so that the voters that this leader can still reach are free to elect a new leader.
+/// Returns early when this node no longer leads.
 async fn pause_heartbeats(replica: &Replica) {
     replica.heartbeats_paused.store(true, Ordering::Relaxed);
     let mut state = replica.raft.watch();

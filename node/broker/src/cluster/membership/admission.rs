@@ -57,8 +57,8 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // Refuse the join if a *rival* has another address than the joining node. A rival is a running member with the
-        // same name. Exception: a learner is no rival if the joining node's Raft id is already in the membership.
+        // Refuse the join if a running member with the same name (a *rival*) has a different address than the joining
+        // node. A learner does not count as a rival if the joining node's Raft id is already in the membership.
         let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);
@@ -103,8 +103,8 @@ mod tests {
         }
     }
 
-    /// Decides about a node with the Raft id 9 and this name in a cluster of the leader n1, n2 (which does not answer),
-    /// and the learner n3. Their Raft ids are 1 to 3.
+    /// Runs the admission decision for a joining node with this name and the Raft id 9. The cluster has the leader n1,
+    /// the unresponsive n2 and the learner n3, with the Raft ids 1 to 3.
     fn decide_for(
         name: &str,
         host: &str,

@@ -10,7 +10,8 @@ use crate::{platform::runtime, raft::RaftState, replica::Replica, rpc::shared_id
 /// The pause after an error, for example because the disk is full.
 const RETRY_PAUSE: Duration = Duration::from_mins(1);
 
-/// Runs until all awaited nodes have joined or the engine stops.
+/// Records the first join of each node that was left out when the cluster was formed. Runs until all of these nodes
+/// have joined or the engine stops.
 pub(crate) async fn run(replica: Arc<Replica>, identity: SharedIdentity) {
     let mut state = replica.raft.watch();
     while identity.awaits_any() {

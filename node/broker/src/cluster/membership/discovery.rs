@@ -39,7 +39,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(400);
 /// Timeout for the answer to a probe or a join request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Forms or joins a cluster for a blank node.
+/// Forms or joins a cluster for a *blank* node: a node whose data folder belongs to no cluster yet.
 pub(crate) struct Discovery {
     pub own: Member,
     /// Every configured node, including this one.
@@ -68,20 +68,20 @@ pub(crate) enum JoinAnswer {
     None,
 }
 
-/// What a blank node does after a round of probes.
+/// What a node without a cluster does next, after it has asked the configured nodes whether they have a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DiscoveryAction {
     /// Probe again, because the nodes `missing` have not answered.
     Wait { missing: Vec<String> },
     /// Probe again: this node cannot form or join a cluster until an operator solves the problem in `reason`.
     Conflict { reason: String },
-    /// Create the cluster: all nodes are blank and this node is the founder. `awaited` lists the nodes that are left
-    /// out now and may join later.
+    /// Create the cluster: no node has a cluster yet, and this node is the founder. `awaited` lists the nodes that are
+    /// left out now and may join later.
     Bootstrap {
         founding: Membership,
         awaited: Vec<Member>,
     },
-    /// Probe again: all nodes are blank, and another node, the founder `name`, will create the cluster.
+    /// Probe again: no node has a cluster yet, and another node, the founder `name`, will create it.
     WaitForFounder { name: String },
     /// Adopt an existing cluster: this node is one of its founding members.
     Adopt(FormedCluster),
@@ -204,7 +204,7 @@ impl Discovery {
         runtime::blocking(move || identity.adopt(formed)).await?
     }
 
-    /// Probes `members`, but not this node.
+    /// Asks each of `members`, except this node, whether it has a cluster.
     async fn probe_all(&self, members: &[Member]) -> Vec<(Member, Option<ProbeReply>)> {
         let others = members.iter().filter(|member| member.name != self.own.name);
         join_all(others.map(|member| async move {

@@ -103,7 +103,8 @@ async fn store(replica: &Replica, changed: &[(RaftId, Member, Member)], known: &
 mod tests {
     use super::*;
 
-    /// Returns how many addresses are replaced. Each member has its stored port, and the one at which it was found.
+    /// Returns how many addresses would be replaced. Each member is given as `(stored port, port at which it was
+    /// found)`.
     fn count(members: &[(u16, Option<u16>)]) -> usize {
         let at = |port: u16| Member {
             name: "n".into(),
@@ -119,7 +120,8 @@ mod tests {
     fn a_possible_copy_stores_no_address_until_it_knows_all() {
         assert_eq!(count(&[(1, Some(11)), (2, Some(12)), (3, None)]), 0);
         assert_eq!(count(&[(1, Some(11)), (2, Some(12)), (3, Some(13))]), 3);
-        // The member that has not moved shows that this is the original.
+        // One member is still at its stored address. That proves this is the original cluster and not a copy, so the
+        // moved member's new address is stored.
         assert_eq!(count(&[(1, Some(11)), (2, Some(2)), (3, None)]), 1);
     }
 }

@@ -76,7 +76,7 @@ struct OpenChange {
     /// Whether this removal cancels an earlier change that was waiting for the same node to join. If so, the removal is
     /// valid even if the node is not a member.
     cancels_wait: bool,
-    /// The change that has taken the place of this one.
+    /// Set if a later request has cancelled this change. Holds the change that was requested instead.
     replaced_by: Mutex<Option<Change>>,
 }
 
@@ -89,8 +89,9 @@ impl CurrentRequest {
     /// Registers a requested membership change, until the returned value is dropped. Identical requests share one
     /// `OpenChange`.
     ///
-    /// Only one change can be open at a time. But a change that waits for a new node gives way in two cases: at once to
-    /// a request that removes that node, and to any request if the node has not asked to join for [`GIVE_WAY_AFTER`].
+    /// Only one change can be open at a time. But a change that waits for a new node can be replaced in two cases: at
+    /// once by a request that removes that node, and by any request if the node has not asked to join for
+    /// [`GIVE_WAY_AFTER`].
     ///
     /// The callback `has_joined` tells whether the named node is a member or is copying the log.
     fn open(
@@ -275,7 +276,8 @@ impl Operator {
         if !*is_begun && (is_cut_off || !situation.has_majority()) {
             return Err(ChangeError::NoMajority);
         }
-        // The majority was lost after the change began, so another node probably leads now.
+        // If this node has lost its majority since the change began, report `NotLeader`, because another node probably
+        // leads now.
         if is_cut_off {
             return Err(ChangeError::NotLeader);
         }
@@ -416,7 +418,7 @@ mod tests {
         assert!(first.is_ok() && open(remove("n3")).is_err());
         drop(first);
         assert!(open(remove("n3")).is_err());
-        // Removing the awaited node cancels the wait.
+        // A request to remove n4 cancels the change that waits for n4 to join.
         let removal = open(remove("n4"));
         drop(second);
         assert_eq!(current.get(), Some(remove("n4")));

@@ -157,7 +157,8 @@ mod tests {
         assert!(is_out(&[2]));
         assert!(is_out(&[2, 2]));
         assert!(!is_out(&[1, 1, 2, 2]));
-        // Three backups were restored, so no cluster is larger than another.
+        // Each of the three nodes was restored from its own backup and has its own cluster. No cluster is the largest,
+        // so this node goes out of service.
         assert!(is_out(&[2, 3]));
     }
 }

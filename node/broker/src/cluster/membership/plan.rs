@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{ids::RaftId, members::Change};
 
-/// What the leader knows when it decides.
+/// The leader's view of the members, from which it decides the next step of a membership change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderView {
     /// The leader's own Raft id.
@@ -259,7 +259,7 @@ mod tests {
         check(&add("N4"), &now, &MembershipAction::AwaitJoin);
         now.known = ["n4".to_owned()].into();
         assert_eq!(refusal(&add("N4"), &now), "N4 is unknown; did you mean n4?");
-        // Both nodes exist.
+        // A name that differs from another only in case is accepted if nodes with both names exist.
         now.known = ["n4", "N4"].map(str::to_owned).into();
         check(&add("N4"), &now, &MembershipAction::AwaitJoin);
     }
@@ -309,8 +309,8 @@ mod tests {
         assert!(only.starts_with("n1 is the only voter"), "{only}");
     }
 
-    /// Regression: a member was removed while the disk of another was full. The change never ended, and the cluster took
-    /// no messages.
+    /// Regression test: a member was removed while another member's disk was full. The change never ended, and the
+    /// cluster accepted no messages.
     #[test]
     fn a_removal_is_refused_if_no_majority_of_the_rest_has_the_log() {
         let mut now = voters(&["n1", "n2", "n3"]);
@@ -351,7 +351,8 @@ mod tests {
         assert_eq!(next(&replace("n3", "n4"), &both), Ok(set));
         let replaced = voters(&["n1", "n2", "n4"]);
         assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(MembershipAction::Done));
-        // The only voter cannot hand over. The new member first joins beside it.
+        // The only voter has no other voter to hand leadership over to, so the new member must join as a second voter
+        // first.
         check(
             &replace("n1", "n4"),
             &voters(&["n1"]),
@@ -372,7 +373,7 @@ mod tests {
             "{reason}"
         );
         assert!(refusal(&replace("n9", "n2"), &now).starts_with("n9 is not a member"));
-        // n8 was a member, so this is a repeated request.
+        // n8 is a former member, so the request counts as a repeat of a replacement that is already done.
         check(&replace("n8", "n2"), &now, &MembershipAction::Done);
     }
 }

@@ -48,7 +48,7 @@ async fn run_stream(
     let (feed, input) = mpsc::channel(APPEND_WINDOW);
     let mut replies = std::pin::pin!(replica.raft.append_stream(ReceiverStream::new(input)));
     let mut waiting: VecDeque<Header> = VecDeque::new();
-    // The sizes of the `waiting` appends.
+    // The size of each append in `waiting`, which the engine has not answered yet.
     let mut sizes: VecDeque<u64> = VecDeque::new();
     let mut next = Some(first);
     loop {
@@ -79,7 +79,8 @@ async fn run_stream(
                     waiting.push_back(header);
                 }
                 Err(reason) => {
-                    // The peer sent an invalid entry, or the entry was damaged on the way: frames have no checksum.
+                    // Close the connection. Either the peer sent an invalid entry, or the entry was damaged in transit,
+                    // since frames have no checksum.
                     tracing::error!(target: "rpc", "a peer sent an invalid entry, closing its connection: {reason}");
                     return None;
                 }

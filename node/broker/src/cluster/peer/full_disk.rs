@@ -74,8 +74,8 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// The leader of term 5, which has committed entry 10, sends entries from the index `first` on. Each entry is given
-    /// by its term and the size of its records.
+    /// Returns how many entries a follower accepts when the leader of term 5, which has committed entry 10, sends
+    /// `entries` from the index `first` on. Each entry is `(term, size of its records)`.
     fn accepted(spare_mib: u64, first: u64, entries: &[(u64, usize)]) -> usize {
         let entry = |(&(term, size), index)| {
             let kind = if size == 0 {

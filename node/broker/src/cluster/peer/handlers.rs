@@ -265,8 +265,9 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
         }
     };
     let reserved = reserve().await;
-    // If there was no room, try again with space borrowed from the reserve. Do not borrow if the reserve is intact but
-    // too small for the snapshot: releasing it would not help, and other programs could take the space.
+    // If the disk had too little space, try again with space borrowed from the node's disk reserve. Do not borrow if
+    // the reserve is intact but too small for the snapshot: releasing it would not help, and other programs could take
+    // the space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The number of initial rounds in which a missing answer from the other nodes is not reported, because connecting to
 /// them takes a moment.
 const QUIET_ROUNDS: u32 = 5;
-/// The other nodes count as a working cluster for this many rounds after their log has grown.
+/// After the other nodes' logs have grown, this node assumes for this many rounds of requests that they have a leader.
 const WORKING_ROUNDS: u32 = 100;
 
 /// The inputs for repairing the log while the node starts.
@@ -137,7 +137,8 @@ fn last_resort(from: u64, answers: &Answers) -> String {
     }
 }
 
-/// Returns whether the other nodes have every committed entry that a cut would delete.
+/// Returns whether this node may truncate its log at the damage: the other nodes have every committed entry that it
+/// would delete.
 fn may_cut(damage: &Damage, answers: &Answers) -> bool {
     let committed = damage.committed.map(|(term, index)| LogId { term, index });
     let have_all_answered = answers.silent.is_empty() && !answers.has_older && answers.last.is_some();

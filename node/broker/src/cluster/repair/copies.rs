@@ -28,7 +28,7 @@ pub(super) struct Answers {
     pub(super) silent: Vec<String>,
     /// Whether some node's version is too old to send copies.
     pub(super) has_older: bool,
-    /// Whether a leader has answered. It has all committed entries.
+    /// Whether one of the answering nodes is the leader, which has all committed entries.
     pub(super) has_leader: bool,
     /// The newest log entry that any of the answering nodes has.
     pub(super) last: Option<LogId>,
@@ -58,7 +58,8 @@ enum CopyAnswer {
     Silent,
 }
 
-/// Asks all `members` for the entries of `gap`. Returns the first patch that fits, and the name of its source.
+/// Asks all `members` for the damaged entries of `gap`. Returns the first copy that fits the gap, and the name of the
+/// node that sent it.
 pub(super) async fn find(
     links: &Links,
     members: &[Member],
@@ -109,7 +110,7 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
         };
         for sent in std::mem::take(&mut reply.entries) {
             bytes += sent.len() as u64;
-            // Frames have no checksum, so the entry may have been damaged on its way.
+            // Check that the entry decodes. Frames have no checksum, so it may have been damaged in transit.
             let Ok(entry) = Entry::decode(sent.clone()) else {
                 return CopyAnswer::Silent;
             };

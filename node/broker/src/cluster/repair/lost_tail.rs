@@ -23,11 +23,13 @@ use crate::replica::Replica;
 
 /// The pause before this node asks the other members for their last entries again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// If the lost tail is still not settled after this many rounds of asking the members, the node logs a warning.
+/// The node logs a warning if, after this many rounds of asking the members, it still cannot rule out that its lost
+/// entries were acknowledged.
 const QUIET_ROUNDS: u32 = 20;
 
-/// Asks the other members repeatedly, until the bound is no longer above this node's last entry. Then marks the lost
-/// tail as settled. `given_up` is the value of `--give-up-entry`: if it is the first lost index, the bound is dropped.
+/// Resolves the loss of entries at the end of the log. Asks the other members repeatedly, until the *bound* (the
+/// highest log id that a lost entry can have had) is no longer above this node's last entry. Then marks the lost tail
+/// as settled. `given_up` is the value of `--give-up-entry`: if it is the first lost index, the bound is dropped.
 pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
     let (bound, from) = (replica.log.bound(), lost.from);
     if given_up == Some(from) {

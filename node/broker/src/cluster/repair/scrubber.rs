@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::files::Files;
 use crate::platform::runtime;
 
-/// The size of one read, and the pause after a read of this size. A pass reads 8 MiB a second.
+/// The scrubber reads `STEP_BYTES` at a time, and pauses for `STEP_PAUSE` after each read of that size. That makes 8
+/// MiB a second.
 const STEP_BYTES: u32 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(125);
 /// After a pass over all files, the scrubber pauses for `REST_PER_PASS` × the duration of that pass, but at least for
@@ -41,7 +42,7 @@ pub(crate) async fn run(files: Arc<Files>) {
             while !entries.is_empty() {
                 let (log, from) = (log.clone(), entries.start);
                 let Ok(step) = runtime::blocking(move || log.scrub(from, STEP_BYTES as usize)).await else {
-                    // The runtime is shutting down.
+                    // Stop scrubbing, because the runtime is shutting down.
                     return;
                 };
                 repairs.status.lock().scrubbed_bytes += step.bytes;

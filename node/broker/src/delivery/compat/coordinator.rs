@@ -43,7 +43,7 @@ pub(crate) struct View<'a> {
     pub topic: Offsets<'a>,
 }
 
-/// The next step of a group. It is written to the log before the records are delivered.
+/// A group's next deliveries, skips and dead letters. The plan is written to the log before the records are delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The first and last offset of the records that the group skips because retention deleted them.

@@ -44,7 +44,7 @@ impl History {
             .note_member(self.at_ms(now), kind, member, address, held);
     }
 
-    /// Notes what happened to a record.
+    /// Adds an event about one record to the group's history.
     pub(super) fn note(
         &mut self,
         now: Duration,

@@ -13,7 +13,7 @@ use super::{DeliveryRound, Driver, NatsConsumer, ROUND_MESSAGES};
 
 /// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
 const ACTIVE_US: i64 = 1_500_000;
-/// A request is withdrawn this long before its pull expires.
+/// An advance request is withdrawn this long before the client's pull, for which it was made, expires.
 const MARGIN: Duration = Duration::from_millis(20);
 
 /// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at

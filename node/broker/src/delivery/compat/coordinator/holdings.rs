@@ -9,7 +9,8 @@ use super::{Coordinator, History};
 use crate::delivery::compat::ids::MemberId;
 
 impl Coordinator {
-    /// Returns the history for the group's next coordinator.
+    /// Consumes the coordinator and returns its history of events and failed deliveries, which the group's next
+    /// coordinator continues.
     pub(in crate::delivery::compat) fn into_history(mut self) -> History {
         self.history.inherit(self.failed);
         self.history

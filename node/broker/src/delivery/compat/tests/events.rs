@@ -1,4 +1,4 @@
-//! What the history and the holdings of a group tell.
+//! Tests a group's event history, and its report of which member holds which records.
 
 use wiber_protocol::group_report::{GroupEventKind as Kind, OffsetRange};
 
