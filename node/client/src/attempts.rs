@@ -125,8 +125,8 @@ impl Inner {
                 command.clone(),
                 until,
                 move |answer: &Answer| {
-                    // The log format never decreases. So after `OLDER_FORMAT`, no earlier attempt can have passed the format
-                    // check.
+                    // After `OLDER_FORMAT`, tell `judge` that no earlier attempt took effect. The log format never
+                    // decreases, so every earlier attempt failed the format check, too.
                     judge(answer, is_open && answer.reply != OLDER_FORMAT)
                 },
             )

@@ -144,7 +144,8 @@ impl Inner {
             }
             match self.judge_publish(id, line) {
                 Outcome::Done(Ok(published)) => {
-                    // The answer to a delayed message does not say whether it was stored before.
+                    // Treat a delayed message as a possible duplicate, because its answer does not say whether it was
+                    // stored before.
                     let may_be_old =
                         !line.starts_with(ENQUEUED) && (published.duplicate || published.is_delayed());
                     duplicate = duplicate.or(may_be_old.then_some(at));

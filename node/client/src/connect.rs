@@ -96,9 +96,9 @@ pub(crate) async fn config_of(addresses: &str) -> Result<ClusterConfig, AddressE
 }
 
 struct Discovery {
-    /// The discovery ends when the client has another epoch.
+    /// The client's discovery epoch when this discovery began. The discovery ends when the client's epoch changes.
     epoch: u64,
-    /// The nodes that the program named. They stay in use, because they may be the only way to the cluster.
+    /// The nodes that the program has specified. They stay in use, because they may be the only route to the cluster.
     given: Vec<NodeSpec>,
     learned: Vec<NodeSpec>,
 }
@@ -126,7 +126,8 @@ impl Discovery {
                 client.dialer.note(line);
                 self.learn(client, &line.cluster_id, line.nodes.clone()).await;
             }
-            // All known members may have been replaced since the last refresh.
+            // Look for the cluster at all known addresses, because every member may have been replaced since the last
+            // refresh.
             (_, Some(own)) => {
                 let leads = [self.learned.clone(), client.dialer.leads()].concat();
                 self.learn(client, &own, leads).await;
@@ -191,7 +192,7 @@ impl Inner {
     }
 
     async fn is_in_cluster(&self, node: &NodeSpec, cluster_id: &str) -> bool {
-        // After a failure, the next refresh asks this node again.
+        // If the node does not answer, return false. The next refresh asks the node again.
         let line = self.dialer.ask(node).await;
         line.is_some_and(|line| line.cluster_id == cluster_id)
     }

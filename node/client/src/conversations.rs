@@ -19,7 +19,7 @@ use crate::{
     wire::Wire,
 };
 
-/// How long a send waits for its sender's read marker.
+/// How long [`Client::send_direct`] waits for the sender's read marker to be updated.
 const MARK_PATIENCE: Duration = Duration::from_secs(1);
 /// If a watch's node is silent for this multiple of [`crate::ClientOptions::keepalive`], the watch checks whether the node
 /// is up to date.
@@ -83,9 +83,9 @@ impl Client {
         Ok(published)
     }
 
-    /// Notes that `person` has read the conversation `topic` up to `offset`, and returns the marker's resulting offset. The
-    /// marker never moves backwards or past the end. So `u64::MAX` marks everything as read, and a call is safe to repeat.
-    /// Concurrent calls share one connection and one commit.
+    /// Records that `person` has read the conversation `topic` up to `offset`, and returns the marker's resulting
+    /// offset. The marker never moves backwards or past the end. So `u64::MAX` marks everything as read, and a call is
+    /// safe to repeat. Concurrent calls share one connection and one commit.
     pub async fn mark_read(&self, topic: &str, person: &str, offset: u64) -> Result<u64, ReadError> {
         let (topic, person) = (topic.to_owned(), person.to_owned());
         Box::pin(self.inner.marks.ask(
@@ -148,7 +148,7 @@ impl Client {
 pub struct ConversationWatch {
     client: Client,
     line: Vec<u8>,
-    /// A strong request for an empty page, which only a current node answers. It needs no right.
+    /// A strong read of an empty page, which only an up-to-date node answers. The request needs no access right.
     probe: Vec<u8>,
     node: usize,
     wire: Option<Wire>,

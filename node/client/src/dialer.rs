@@ -1,8 +1,8 @@
-//! Opens connections to the nodes of the client's cluster, and to no others.
+//! Opens connections to the nodes of the client's cluster, and refuses nodes of other clusters.
 //!
-//! Each connection begins with `NODES`, whose answer names the node's cluster. If that is not the client's cluster, all
-//! addresses are asked ([`Census`]). The first census chooses the cluster. Later, only a majority of the addresses, or of the
-//! last known members, makes the client change to another one.
+//! Each connection begins with `NODES`, whose answer names the node's cluster. If that is not the client's cluster, the
+//! client asks all addresses for their cluster (a [`Census`]). The first census chooses the cluster. Later, the client
+//! switches to another cluster only if a majority of the addresses, or of the last known members, reports that cluster.
 
 mod greeting;
 
@@ -49,7 +49,8 @@ pub(crate) struct Opened {
     pub(crate) outgoing: Outgoing,
     /// `None` for a node of the first release, which does not name its cluster.
     pub(crate) cluster: Option<ClusterId>,
-    /// `None` for a connection that only reads, and with an older node.
+    /// The name by which the connection can be revoked. `None` if the connection only reads, or if the node is too old
+    /// for names.
     pub(crate) name: Option<ConnectionName>,
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct Opened {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionPurpose {
     Reads,
-    /// The connection gets a name, by which it can be revoked.
+    /// The connection carries commands that change data. It gets a name, by which the client can revoke it.
     Changes,
 }
 
@@ -67,9 +68,10 @@ struct Voters {
     witnesses: Vec<NodeSpec>,
     /// The members that the client's cluster has last listed.
     members: Vec<NodeSpec>,
-    /// The addresses that a removed node has last named.
+    /// The addresses to which a node that was removed from the cluster has last referred the client.
     referred: Vec<NodeSpec>,
-    /// When a node of another cluster was refused, if no node of the client's cluster has answered since.
+    /// When the client refused a node of another cluster. Reset to `None` when a node of the client's own cluster
+    /// answers.
     stranded_since: Option<Instant>,
 }
 
@@ -91,11 +93,12 @@ pub(crate) struct Dialer {
     voters: Mutex<Voters>,
     /// The client's cluster. `None` until a node has named one.
     cluster: watch::Sender<Option<ClusterId>>,
-    /// The only cluster that the client may choose first.
+    /// If set, the client's first choice of a cluster must have this id.
     pub(crate) expected: OnceLock<ClusterId>,
     /// The last census and its time. The lock is held during a census.
     last: tokio::sync::Mutex<Option<(Census, Instant)>>,
-    /// Whether a task repeats the census, because no majority of the present addresses has named a cluster yet.
+    /// Whether a background task is repeating the census. The task runs until a majority of the current addresses
+    /// reports the same cluster.
     is_confirming: AtomicBool,
     pub(crate) lost: LostConnections,
 }
@@ -136,7 +139,7 @@ impl Dialer {
         }
     }
 
-    /// Sets the nodes that vote even if the client does not use them.
+    /// Sets the nodes that vote in a census even if the client does not use them.
     pub(crate) fn set_witnesses(&self, nodes: &[NodeSpec]) {
         self.voters().witnesses = nodes.to_vec();
     }
@@ -145,7 +148,7 @@ impl Dialer {
         self.voters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a node's answer to `NODES`.
+    /// Stores the member list from a node's answer to `NODES`, if that node is in the client's cluster.
     pub(crate) fn note(&self, line: &NodesLine) {
         if self.cluster().is_some_and(|own| *own == line.cluster_id) {
             let mut voters = self.voters();
@@ -154,7 +157,7 @@ impl Dialer {
         }
     }
 
-    /// Notes a node's refusal of `NODES`.
+    /// Stores the addresses to which a node refers the client in its refusal of `NODES`.
     pub(crate) fn note_refusal(&self, line: &str) {
         if let Some(referred) = NodesLine::referred(line) {
             self.voters().referred = referred;
@@ -279,7 +282,7 @@ impl Dialer {
         }
         let ask = async |node: NodeSpec| (self.ask(&node).await, node);
         let mut answers: FuturesUnordered<_> = census.silent().cloned().map(ask).collect();
-        // One round trip opens a connection, and a second one asks.
+        // Allow two round trips: one to open a connection, and one to ask for the cluster id.
         let mut until = Instant::now() + self.options.connect_timeout.saturating_mul(2);
         loop {
             match census.progress() {
@@ -295,7 +298,8 @@ impl Dialer {
         }
     }
 
-    /// Changes to the cluster that `census` has chosen, if the client may. Returns whether a majority has named it.
+    /// Switches to the cluster that `census` has chosen, if a switch is allowed. Returns whether a majority has
+    /// reported that cluster.
     fn follow(&self, census: &Census) -> bool {
         let Ok(Some(choice)) = census.choice() else {
             return false;

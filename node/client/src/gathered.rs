@@ -14,7 +14,7 @@ use wiber_protocol::{conversation::MAX_AT_ONCE, line::LineError};
 
 use crate::{Inner, ReadError, own_connection::OwnConnection};
 
-/// Maximum number of queued requests, each of at most 500 bytes. Further calls wait for room.
+/// Maximum number of queued requests, each of at most 500 bytes. Further calls wait until the queue has space.
 const QUEUED: usize = 4 * MAX_AT_ONCE;
 
 /// A kind of request that can be batched, so that one command carries many requests.
@@ -71,7 +71,8 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
         for (request, caller) in requests.iter().zip(callers) {
             let answer = match &mut together {
                 Ok(answers) => Ok(answers.next().expect("each request has an answer")),
-                // The refusal may concern only one of the requests. `not_marked` is about the cluster, and concerns all.
+                // Resend this request alone, because the refusal may concern only another request of the batch. The
+                // exception is `not_marked`, which concerns the cluster and thus all requests.
                 Err(ReadError::Rejected(why))
                     if !why.starts_with("ERR not_marked") && requests.len() > 1 && !caller.is_closed() =>
                 {
@@ -80,7 +81,7 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
                 }
                 Err(error) => Err(error.clone()),
             };
-            // The caller may have stopped waiting.
+            // Ignore a failed send, because the caller may have stopped waiting.
             drop(caller.send(answer));
         }
     }

@@ -36,7 +36,7 @@ use self::{
 };
 use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
-/// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
+/// Maximum number of nacks that wait to be sent. At this limit, [`MemberHandle::nack`] waits.
 const MAX_WAITING_NACKS: usize = 64;
 
 /// Options for joining a consumer group. An option that is not set keeps the group's value, or gets a default if the
@@ -283,7 +283,8 @@ impl MemberHandle {
     pub async fn stop(&self, after: Option<String>, detaches: bool) -> bool {
         self.drain();
         let (waiter, answered) = oneshot::channel();
-        // If this fails or no answer comes, the membership has ended, and the member does not join again.
+        // Ignore a failure or a missing answer: in both cases the membership has ended, and the member does not join
+        // again.
         let _ = self
             .nacks
             .send((Returned::Untaken { after, detaches }, Some(waiter)))
@@ -291,8 +292,8 @@ impl MemberHandle {
         answered.await.unwrap_or(true)
     }
 
-    /// Notes that the program works on `record`, so that it can extend the deadline. Returns `None` if the record has no
-    /// receipt, because the cluster is not in log format 3 yet.
+    /// Returns a lease for `record`, with which the program extends the record's deadline while it works. Returns
+    /// `None` if the record has no receipt, because the cluster is not in log format 3 yet.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
         self.leases
             .take(self.client.group(&self.topic, &self.group), record)
@@ -338,7 +339,7 @@ impl MemberHandle {
     pub async fn nack_offset_and_wait(&self, offset: u64) {
         let (waiter, answered) = oneshot::channel();
         self.give_back(offset, None, Some(waiter)).await;
-        // Without an answer, the connection has ended.
+        // Ignore the error, which only means that the connection ended before the node answered.
         let _ = answered.await;
     }
 
@@ -371,7 +372,7 @@ impl Client {
         terms: Option<WorkerTerms>,
     ) -> Result<Member, LineError> {
         options.command(topic, group).write(&mut Vec::new())?;
-        // The channel has room for all records that may be unacknowledged at once.
+        // Size the channel for the maximum number of unacknowledged records.
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
         let (deliveries, leases) = (Deliveries::default(), Leases::default());

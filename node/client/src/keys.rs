@@ -7,7 +7,8 @@ use wiber_protocol::line::ReadSelect;
 use crate::{Client, Read, ReadError, ReadFrom, RecordDetails};
 
 impl Read {
-    /// Creates a read of the current value of `key`. It returns no record if the key has ended or never had a value.
+    /// Creates a read of the current value of `key`. It returns no record if the key was deleted by a tombstone or
+    /// never had a value.
     pub fn value(topic: impl Into<String>, key: impl Into<String>) -> Self {
         let mut read = Self::new(topic, ReadFrom::Last);
         read.select = ReadSelect::Value(key.into());

@@ -77,7 +77,7 @@ mod secure;
 mod sender;
 mod spare;
 mod subscribe;
-// For the gateway. It may change with any release.
+// For use by the gateway only. This module may change with any release.
 #[doc(hidden)]
 pub mod tails;
 mod topic_change;
@@ -156,8 +156,8 @@ pub use crate::{
     topic_change::{TopicChange, TopicError},
 };
 
-/// Maximum number of pulls of metered clients that connect and send their request at the same time. Further pulls wait, so
-/// that a burst of pulls does not time out all at once.
+/// Maximum number of pulls that connect and send their request at the same time, for clients with a memory [`Meter`].
+/// Further pulls wait, so that a burst of pulls does not time out all at once.
 const MAX_BEGINNING_PULLS: usize = 256;
 /// Maximum number of job reads that hold memory from a meter at the same time. Further job reads wait. This leaves memory
 /// for other reads while the job reads wait for a majority.
@@ -190,13 +190,14 @@ struct Inner {
     producer: u64,
     /// The number of message ids made so far.
     sequence: AtomicU64,
-    /// Rises whenever a discovery of nodes must end. A discovery holds the lock while it changes the nodes.
+    /// Incremented to stop a running discovery of nodes. A discovery holds this lock while it changes the list of
+    /// nodes.
     discovery_epoch: Mutex<u64>,
     /// Limits how many metered pulls begin at the same time.
     pull_turns: tokio::sync::Semaphore,
     /// Limits how many metered reads of jobs run at the same time.
     job_read_turns: tokio::sync::Semaphore,
-    /// Lets the waits for results poll their jobs' states one at a time.
+    /// Ensures that only one of the waits for job results polls its job's state at a time.
     fate_turn: tokio::sync::Semaphore,
     marks: gathered::Gathered<wiber_protocol::conversation::Mark>,
     removals: gathered::Gathered<people::RemovalOf>,
@@ -267,8 +268,9 @@ impl Client {
         self.inner.dialer.expected.get_or_init(|| cluster_id.into());
     }
 
-    /// Lets `nodes` count for the choice of the cluster, even while the client does not use them. Call this if you give
-    /// [`Self::set_nodes`] only the nodes that run: otherwise a single node of another cluster could be a majority.
+    /// Lets `nodes` vote on which cluster is the client's, even while the client does not use them. Call this if you
+    /// pass only the running nodes to [`Self::set_nodes`]: otherwise a single node of another cluster could be a
+    /// majority.
     pub fn set_witnesses(&self, nodes: &[NodeSpec]) {
         self.inner.dialer.set_witnesses(nodes);
     }

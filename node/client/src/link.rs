@@ -7,8 +7,8 @@
 //! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
 //! batch of a connection holds them back until the node has accepted the `BATCH` line.
 //!
-//! A connection that may still hold a change is noted as [lost](crate::lost). Once it is revoked, it takes no further commands,
-//! and is replaced when it has answered the earlier ones.
+//! A connection on which an unanswered change may still take effect is recorded as [lost](crate::lost). Once that
+//! connection is revoked, it takes no further commands, and is replaced when the earlier commands have their answers.
 
 mod format;
 
@@ -188,8 +188,9 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection. If a caller has stopped waiting, its command was either sent on this
-    /// connection, was sent on a connection that is noted as lost, or will never be sent.
+    /// Returns the name of the open connection. For a command whose caller has stopped waiting, there are only three
+    /// cases: the command was sent on this connection, was sent on a connection that is recorded as lost, or will never
+    /// be sent.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -200,7 +201,8 @@ impl Link {
         self.ask_with(command, only_in, JobVerbs::Unused).await
     }
 
-    /// Like [`Self::ask`]. If the cluster lacks `verbs`, the command is not sent, and the answer is [`OLDER_FORMAT`].
+    /// Like [`Self::ask`]. If `verbs` needs log format 5 and the cluster is older, the command is not sent, and the
+    /// answer is [`OLDER_FORMAT`].
     pub(crate) async fn ask_with(
         &self,
         command: Bytes,
@@ -306,7 +308,8 @@ struct Waiting {
     /// Returns the answer to the caller.
     answer: oneshot::Sender<Result<Answer, Failure>>,
     is_batch: bool,
-    /// A late copy of a revocation does no harm.
+    /// Whether the command is a `REVOKE`. An unanswered `REVOKE` does not mark the connection as lost, because a late
+    /// copy does no harm.
     is_revocation: bool,
 }
 
@@ -318,7 +321,7 @@ struct Connection {
     incoming: Incoming,
     sender: Sender,
     lines: LineSplitter,
-    /// Oldest first.
+    /// The unanswered commands, oldest first.
     waiting: VecDeque<Waiting>,
     batches: Batches,
     format: Format,
@@ -412,8 +415,8 @@ impl Connection {
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
             tokio::select! {
-                // The first branch that is ready runs. The later branches still get their turn, because the amount of
-                // data in flight is limited.
+                // The first branch that is ready runs. The later branches cannot starve, because the amount of data in
+                // flight is limited.
                 biased;
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return ConnectionError::Closed,
@@ -484,7 +487,8 @@ impl Connection {
             // Sending fails if the caller no longer waits, for example after a timeout. The answer is then dropped.
             let _ = waiting.answer.send(Ok(answer));
             if is_refused_batch {
-                // The client cannot tell whether the node still expects the messages, or answers them.
+                // Close the connection, because the client cannot tell whether the node will still read the batch's
+                // messages as such, or answer each of them.
                 return Err(ConnectionError::Unexpected(format!(
                     "refused a batch with `{line}`"
                 )));
@@ -493,7 +497,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes the answer to `FORMAT`, and sends or refuses the request that has waited for it.
+    /// Handles the answer to `FORMAT`, and sends or refuses the request that was held back for this answer.
     fn take_format(&mut self, line: &str, held: Request) {
         self.format = Format::of_answer(line);
         match self.format {
@@ -506,7 +510,7 @@ impl Connection {
         }
     }
 
-    /// Takes a line of the answer to a batch. Returns whether more lines follow.
+    /// Handles one line of the answer to a batch. Returns whether more lines follow.
     fn take_batch_line(&mut self, line: &str) -> bool {
         if self.missing_parts > 0 {
             self.arriving.parts.push(line.to_owned());

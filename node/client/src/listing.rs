@@ -49,7 +49,7 @@ impl Client {
     }
 
     pub(crate) async fn listed_topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
-        // A name can also be a pattern that matches other topics.
+        // Search the listing for the exact name, because the name is used as a pattern and may match other topics.
         let mut pages = self.topic_pages(Some(name));
         while let Some(page) = pages.next().await? {
             if let Some(topic) = page.into_iter().find(|topic| topic.topic.as_str() >= name) {

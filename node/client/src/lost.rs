@@ -1,6 +1,7 @@
-//! The connections that may still hold a copy of a change: the client has given up waiting for its answer.
+//! Tracks the lost connections: those on which the client has sent a change and has given up waiting for the answer.
+//! Such a change may still take effect.
 //!
-//! The client revokes them before its next change ([`crate::revoke`]).
+//! The client revokes these connections before its next change ([`crate::revoke`]).
 
 use std::{
     collections::BTreeSet,
@@ -18,12 +19,12 @@ pub(crate) const UNDECIDED: &[u8] = b"ERR timeout_waiting_commit";
 pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 
 impl LostConnections {
-    /// `name` is `None` for a connection to an older node.
+    /// Records a connection as lost. `name` is `None` for a connection to an older node.
     pub(crate) fn note(&self, name: Option<ConnectionName>) {
         self.names().extend(name);
     }
 
-    /// Notes the connection unless a change has got a definite `answer` on it.
+    /// Records the connection as lost, unless `answer` says definitely whether the change has taken effect.
     pub(crate) fn note_unless_decided(&self, name: Option<ConnectionName>, answer: Option<&[u8]>) {
         if answer.is_none_or(|line| line == UNDECIDED) {
             self.note(name);

@@ -1,6 +1,8 @@
-//! Lets a program that reads for many others, such as the gateway, keep their records within one budget.
+//! Lets a program that reads on behalf of many clients, such as the gateway, keep all their records within one memory
+//! budget.
 //!
-//! The library reports what it holds, and asks before it receives more than a few KiB. The program decides.
+//! The library reports the memory that it uses, and asks before it receives more than a few KiB. The program decides
+//! when the library may go on.
 
 use std::{fmt, sync::Arc};
 
@@ -19,7 +21,7 @@ pub enum Holding {
     Queued,
     /// Bytes from a node that do not form a whole record or answer yet.
     Receiving,
-    /// Records that wait for their place in [`crate::Subscribe::order`].
+    /// Records that are held back so that [`crate::Subscribe::order`] can sort them.
     HeldBack,
 }
 
@@ -54,7 +56,7 @@ pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Returns a future if a subscription or member must wait before it queues another record.
     fn pause(&self) -> Option<BoxFuture<'_, ()>>;
 
-    /// Waits until there is room, and reserves it.
+    /// Waits until the budget has enough memory for `need`, and reserves that memory.
     fn room(&self, need: Need) -> BoxFuture<'_, Room>;
 
     /// Returns the factor for the wait before a subscription or member reconnects, at least 1. Thousands of them would

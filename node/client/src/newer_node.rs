@@ -10,9 +10,10 @@ use crate::{Inner, reasons::Reason};
 const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 impl Inner {
-    /// Waits until `node` does not have the newest records while another node does. Returns the reason and that node.
-    /// Without a majority, no node is better. Readers on shared connections also share the answers.
-    /// The question names the reader's `key`, because the user may have no right to others.
+    /// Waits until `node` lacks the newest records while another node has them. Returns the reason and the other node.
+    /// If the cluster has no majority, keeps waiting, because no node is better. Readers on shared connections also
+    /// share the results of the checks. The check reads only the reader's `key`, because the user may have no right to
+    /// read other keys.
     pub(crate) async fn await_newer_node(
         &self,
         node: usize,
@@ -24,7 +25,7 @@ impl Inner {
         loop {
             sleep(pause).await;
             pause = (pause * 2).min(self.options.keepalive * MAX_CHECK_KEEPALIVES);
-            // A client with a single node has no choice.
+            // Skip the check if the client has only one node, because there is no node to switch to.
             if self.nodes.count() < 2 {
                 continue;
             }

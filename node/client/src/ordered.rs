@@ -39,8 +39,8 @@ pub struct Message {
 }
 
 impl Message {
-    /// Encodes the message. Without headers, it is sent with `PUB`, because the old `HISTORY` format escapes texts that
-    /// were sent with `PUBLISH`. But `PUB` trims the text.
+    /// Encodes the message. A message without headers is sent with `PUB`, because the old `HISTORY` format escapes
+    /// texts that were sent with `PUBLISH`. `PUB` trims the text, so it is not used if white space must be kept.
     fn command(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
         if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
@@ -108,7 +108,7 @@ impl OrderedPublisher {
     ///
     /// Gives up when no message was acknowledged for the time `timeout`. The remaining messages then fail with
     /// [`PublishError::Unknown`] or [`PublishError::Unavailable`]. A message that failed with `Unknown` may still be
-    /// stored later, before log format 5 even after the messages of the next call.
+    /// stored later. Below log format 5, it may even be stored after the messages of the next call.
     ///
     /// All messages are in memory at the same time, so pass a bounded number.
     pub async fn publish(&mut self, messages: &[Message], timeout: Duration) -> Vec<PublishResult> {
@@ -262,8 +262,9 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // An earlier attempt may have stored the message before its id expired or the user lost a right.
-                        // That attempt may also still arrive later, when the message's expectation is met.
+                        // Report these errors as unknown. An earlier attempt may have stored the message before its id
+                        // expired or the user lost a right. That attempt may also still arrive later, when the
+                        // message's expectation is met.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

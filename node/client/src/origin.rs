@@ -1,7 +1,7 @@
-//! Notices that a reader's position has lost its meaning: the cluster was replaced, or the topic began at offset 1 again.
+//! Detects that a reader's position is no longer valid: the cluster was replaced, or the topic began at offset 1 again.
 //!
-//! A reader remembers its cluster, and a log entry at which its topic existed. The topic has begun again if a node says
-//! that it was created after this entry.
+//! A reader remembers its cluster, and a log entry at which its topic existed. The topic has begun again if a node
+//! reports that the topic was created after this entry.
 
 use wiber_protocol::line::{OriginLine, RecordLine, SubscribeStart};
 
@@ -45,18 +45,19 @@ impl Origin {
         }
     }
 
-    /// Forgets everything, because the reader has no position.
+    /// Forgets the cluster and the topic. Called when the reader has no position.
     pub(crate) fn clear(&mut self) {
         *self = Self::new(self.is_pattern);
     }
 
-    /// Forgets the topic, because it has begun again.
+    /// Forgets the topic. Called when the topic's offsets have begun at 1 again.
     pub(crate) fn clear_topic(&mut self) {
         (self.created_index, self.seen_index) = (None, None);
     }
 
-    /// Compares a node's cluster and its answer to `ORIGIN` with the known ones, and remembers them. Older nodes lack one
-    /// or both. After a restart, also returns the start of the records that the reader cannot have received.
+    /// Compares a node's cluster id and its answer to `ORIGIN` with the remembered values, and remembers the new
+    /// values. Older nodes lack one or both. After a restart, also returns the start of the records that the reader
+    /// cannot have received.
     pub(crate) fn check(
         &mut self,
         cluster: Option<&ClusterId>,
@@ -65,7 +66,8 @@ impl Origin {
         let restart = match (&self.cluster, cluster) {
             (Some(old), Some(new)) if old != new => {
                 let (old, new) = (old.to_string(), new.to_string());
-                // The new cluster's own records are newer than everything seen, unless its clock is behind.
+                // Continue after the newest time seen. Records published in the new cluster are newer than that time,
+                // unless its clock is behind.
                 let seen_us = self
                     .seen_us
                     .filter(|us| line.is_none_or(|line| line.now_us > *us));

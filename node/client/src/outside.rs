@@ -43,7 +43,8 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// Returns a uniformly distributed random number. The client uses it for the jitter of waits and for unique ids.
     fn random_u64(&self) -> u64;
 
-    /// Returns the user as whom the connections are logged in. The replies to a user's requests have topics of their own.
+    /// Returns the name of the user with which the connections log in. Each user has separate topics for the replies to
+    /// requests.
     fn user_name(&self) -> Option<&str> {
         None
     }

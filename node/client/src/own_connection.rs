@@ -35,7 +35,7 @@ impl OwnConnection {
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, ReadError> {
         let (mut backoff, mut reasons) = (inner.backoff(), Reasons::default());
-        // A refusal is a complete answer, too, so the connection stays open.
+        // Treat a refusal as a complete answer, so that the connection stays open.
         let definite = |line: &str| judge(line, &parse).map(Result::ok).transpose();
         let attempts = async {
             loop {

@@ -1,4 +1,4 @@
-//! Removes an application's users, erases their conversations, and follows the news of all conversations.
+//! Removes an application's users, erases their conversations, and follows the changes of all conversations.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl From<ReadError> for UserError {
     }
 }
 
-/// The name of a user whose last removal is wanted.
+/// A request for the most recent removal of the user with this name.
 #[derive(Debug)]
 pub(crate) struct RemovalOf(String);
 
@@ -102,10 +102,12 @@ impl Client {
     /// Deletes all conversations of a person, with the messages and read markers of both sides, and returns their number. If a
     /// conversation is protected, the others are deleted, and the error names it.
     pub async fn erase_conversations(&self, person: &str) -> Result<u64, UserError> {
-        // A list silently leaves out what the caller may not read. This call fails unless the caller may read everything.
+        // Check the caller's rights first: this call fails unless the caller may read everything. The listing below
+        // would silently leave out what the caller may not read.
         self.removal_of(person).await?;
         let (mut query, mut erased, mut protected) = (ConversationQuery::new(person), 0, None);
-        // A new message moves its conversation to the top of the list, so a second pass follows.
+        // Make two passes, because a new message moves its conversation to the top of the list, where the first pass
+        // can miss it.
         for _ in 0..2 {
             loop {
                 let page = self.conversations(&query).await?;
@@ -144,7 +146,7 @@ impl Client {
     }
 }
 
-/// The news of a cluster; made by [`Client::follow_news`].
+/// A feed of the changes of conversations and the removals of users; made by [`Client::follow_news`].
 pub struct NewsFeed {
     client: Client,
     connection: OwnConnection,

@@ -369,7 +369,8 @@ impl Inner {
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
-            // An earlier attempt may still arrive. It is stored if the topic has reached the expected offset by then.
+            // Report the outcome as unknown, because an earlier attempt may still arrive. That attempt is stored if the
+            // topic has reached the expected offset by then.
             Outcome::Done(Err(PublishError::OffsetMismatch { end }))
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {
@@ -378,8 +379,8 @@ impl Inner {
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
-            // An earlier attempt may have stored the message before its id expired, or before the user lost a right.
-            // It may also still arrive when the cause of a refusal is gone.
+            // Report the outcome as unknown. An earlier attempt may have stored the message before its id expired, or
+            // before the user lost a right. That attempt may also still arrive when the cause of a refusal is gone.
             Outcome::Done(Err(
                 PublishError::IdExpired { .. }
                 | PublishError::Rejected(_)

@@ -203,8 +203,9 @@ impl Client {
         }
     }
 
-    /// Returns the log index at which the topic's offsets began at 1, or `None` for an unknown topic. A saved offset has lost its
-    /// meaning if this is above the [`RecordLine::log_index`] of its record. A node that is too old to tell gives 0.
+    /// Returns the log index at which the topic's offsets began at 1, or `None` for an unknown topic. A saved offset is
+    /// no longer valid if this index is above the [`RecordLine::log_index`] of its record. Returns 0 if the node is too
+    /// old to report the index.
     ///
     /// # Errors
     /// See [`ReadError`].

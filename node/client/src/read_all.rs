@@ -20,7 +20,7 @@ pub struct ReadAll {
     kept: Option<RangeInclusive<u64>>,
     /// The first page, if the search for the start has already read it.
     first_page: Option<DetailedPage>,
-    /// Tombstones up to this offset are left out, because their keys had ended before the read of the table began.
+    /// Tombstones up to this offset are left out, because their keys were deleted before the read of the table began.
     ended_before: u64,
     page: vec::IntoIter<RecordDetails>,
     /// The cluster and the topic of the pages so far. `None` before the first page.
@@ -143,7 +143,8 @@ impl ReadAll {
             return Ok(None);
         }
         if is_table {
-            // A key that was replaced meanwhile has moved beyond the old end.
+            // Extend the end of the read, because a key that was replaced meanwhile now has an offset beyond the old
+            // end.
             self.end = Some(end.max(page.high_watermark));
         }
         Ok(Some(page))
@@ -197,11 +198,12 @@ impl ReadAll {
             match client.origin_at(&source, &read.topic).await {
                 Ok(line) => break (page, source, line),
                 Err(error) if attempts <= 1 => return Err(error),
-                // The node has failed since its answer.
+                // The node has failed since it sent the page, so read the page again.
                 Err(_) => attempts -= 1,
             }
         };
-        // The origin is kept after an error, so that each further call fails, too.
+        // Check a copy of the origin, so that an error leaves the saved origin unchanged and each further call fails,
+        // too.
         let mut origin = self.origin.clone().unwrap_or_default();
         if let Some((restart, _)) = origin.check(source.cluster.as_ref(), line) {
             return Err(ReadError::Rejected(format!(

@@ -83,7 +83,8 @@ pub(crate) fn explained(line: &str) -> String {
     }
 }
 
-/// The client checks each command before it sends it. So only an older node answers with the usage of a whole command.
+/// Returns whether `line` shows that the node is too old for a command. The client validates each command before
+/// sending, so only an older node answers with a command's usage text.
 pub(crate) fn is_from_old_node(line: &str) -> bool {
     let verb = line
         .strip_prefix("ERR usage: ")

@@ -17,14 +17,15 @@ use crate::{
     Client, Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, nodes::Node, wire::Wire,
 };
 
-/// Maximum number of waiting texts in each direction, which is 8 MiB. Beyond it, the oldest outgoing texts are lost for a slow
-/// node, and incoming ones wait at the nodes.
+/// Maximum number of waiting texts in each direction, which amounts to 8 MiB. Beyond this limit, a slow node misses the
+/// oldest outgoing texts, and incoming texts wait at the nodes.
 const BACKLOG: usize = 256;
 /// Maximum number of texts that a node has not confirmed. Further texts wait in the backlog.
 const UNCONFIRMED: usize = 32;
 
-/// A connection to every node; made by [`Client::relay`]. A text arrives once through each node that both sides reach, in order for
-/// each node, and it can be lost. So senders must number their texts.
+/// Sends texts to other clients over a connection to every node; made by [`Client::relay`]. A text arrives once through
+/// each node that both sides reach. Texts through the same node arrive in order, but any text can be lost. So senders
+/// must number their texts.
 pub struct Relay {
     client: Client,
     outgoing: broadcast::Sender<Bytes>,

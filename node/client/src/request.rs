@@ -78,7 +78,8 @@ impl Client {
             .deadline(until.saturating_duration_since(Instant::now()));
         tokio::select! {
             biased;
-            // The reply may arrive before the cluster acknowledges the publish of the request.
+            // Also wait for the reply here, because it may arrive before the cluster acknowledges the publish of the
+            // request.
             reply = waiting.reply() => return Ok(reply),
             published = self.send(&publish) => match published {
                 Ok(_) | Err(PublishError::Unknown(_)) => {}

@@ -1,5 +1,5 @@
-//! Revokes the lost connections before a change is sent. So once a call has succeeded, none of its earlier attempts takes
-//! effect, however long a frozen node or the network keeps it. That needs log format 5.
+//! Revokes the lost connections before a change is sent. This guarantees that once a call has succeeded, none of its
+//! earlier attempts takes effect, however long a frozen node or the network delays that attempt. Needs log format 5.
 
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
@@ -29,7 +29,8 @@ impl Inner {
             let mut line = Vec::new();
             ConnectionCommand::Revoke(names.to_vec()).write(&mut line);
             let reply = node.publishes.ask(line.into(), None).await?.reply;
-            // A cluster with an older node has an older log format.
+            // Accept an older node's refusal, too. A cluster with such a node is below log format 5, where nothing can
+            // be revoked.
             if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) && reply != "ERR unknown" {
                 return Err(Reason::said(&reply));
             }

@@ -35,7 +35,7 @@ pub struct QueueSchedules {
     queue: Option<String>,
 }
 
-/// The name for a handle that may cover the whole cluster.
+/// An alias of [`QueueSchedules`], for a handle that may cover the whole cluster.
 pub type Schedules = QueueSchedules;
 
 impl Client {
@@ -52,8 +52,9 @@ impl Client {
         self.schedules_of(Some(queue))
     }
 
-    /// Creates or replaces a schedule. A program may repeat this at each start: the next run moves only if the times change.
-    /// A cron expression that cannot mean what it gets is accepted; its [`ScheduleDetails::warning`] is also logged.
+    /// Creates or replaces a schedule. A program may repeat this at each start: the next run moves only if the times
+    /// change. A cron expression that is valid but probably a mistake is accepted; its [`ScheduleDetails::warning`] is
+    /// also logged.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ScheduleError> {
@@ -72,7 +73,7 @@ impl Client {
         self.schedules_of(None).set(name, schedule).await
     }
 
-    /// Ends a schedule. Its stored runs stay.
+    /// Deletes a schedule. The runs that it has already published stay.
     pub async fn delete_schedule(&self, name: &str) -> Result<(), ScheduleError> {
         self.schedules_of(None).delete(name).await
     }
@@ -111,7 +112,7 @@ impl QueueSchedules {
         self.set_by(true, name, schedule).await
     }
 
-    /// Leaves out all runs until [`Self::resume`].
+    /// Skips all runs until [`Self::resume`].
     pub async fn pause(&self, name: &str) -> Result<ScheduleDetails, ScheduleError> {
         self.change(Command::Pause(name.to_owned())).await
     }
@@ -121,13 +122,14 @@ impl QueueSchedules {
         self.change(Command::Resume(name.to_owned())).await
     }
 
-    /// Enqueues one extra run, also during a pause or an open run. Calling it again after [`ScheduleError::Unknown`] may enqueue a
-    /// second one; [`Self::run_once`] avoids that.
+    /// Enqueues one extra run, even if the schedule is paused or its previous run has not ended. Calling this again
+    /// after [`ScheduleError::Unknown`] may enqueue a second run; [`Self::run_once`] avoids that.
     pub async fn run_now(&self, name: &str) -> Result<Enqueued, ScheduleError> {
         let mut job = self
             .run_once(name, self.client.inner.outside.random_u64())
             .await?;
-        // The token is new, so a duplicate can only come from an earlier attempt of this call.
+        // Do not report a duplicate: the token is new, so a duplicate can only come from an earlier attempt of this
+        // call.
         job.duplicate = false;
         Ok(job)
     }
@@ -142,7 +144,7 @@ impl QueueSchedules {
         self.ask(Command::Run { name, token }, job).await
     }
 
-    /// Ends a schedule. Its jobs stay.
+    /// Deletes a schedule. The jobs that it has already enqueued stay.
     pub async fn delete(&self, name: &str) -> Result<(), ScheduleError> {
         let deleted = |reply, may_be_done| match reply {
             ScheduleReply::Deleted(_) => Some(()),
@@ -213,7 +215,7 @@ impl QueueSchedules {
         })
     }
 
-    /// Returns the command in the form for this handle's address.
+    /// Returns the command in the form for this handle's scope: one queue, or the whole cluster.
     fn addressed(&self, command: Command) -> Result<ScheduleCommand, ScheduleError> {
         Ok(match (&self.queue, command) {
             (Some(queue), command) => ScheduleCommand::OfQueue(queue.clone(), command),
@@ -235,8 +237,8 @@ impl QueueSchedules {
         })
     }
 
-    /// Sends a command with retries. `result` returns `None` for a reply that is no success. Its second argument is true if an
-    /// earlier attempt may have taken effect.
+    /// Sends a command with retries. `result` parses a successful reply, and returns `None` for any other reply. Its
+    /// second argument is true if an earlier attempt may have taken effect.
     async fn ask<T>(
         &self,
         command: Command,

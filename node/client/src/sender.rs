@@ -45,7 +45,7 @@ impl Sender {
             self.unsent.advance(count);
         }
         if self.unsent.is_empty() {
-            // TLS keeps the bytes that a full socket did not take, until the next write or flush.
+            // Flush, because TLS buffers the bytes that a full socket did not take until the next write or flush.
             self.outgoing.flush().await.map_err(ConnectionError::Send)?;
             self.is_flushed = true;
         }

@@ -1,4 +1,5 @@
-//! Connections that wait for their next slow command. A pull would delay every command behind it on a shared connection.
+//! Keeps idle connections for reuse by slow commands. Such a command, like a pull, needs its own connection, because it
+//! would delay every command behind it.
 
 use std::{
     any::Any,
@@ -9,7 +10,8 @@ use std::{
 /// Maximum number of idle connections to one node. A further one replaces the oldest.
 const MAX_SPARE: usize = 32;
 
-/// The idle connections to one node. Their type is hidden, because a connection knows its node.
+/// The idle connections to one node. They are stored as `dyn Any`, because the connection type in turn refers to the
+/// node.
 #[derive(Default)]
 pub(crate) struct IdleConnections(Mutex<Vec<Box<dyn Any + Send>>>);
 

@@ -242,9 +242,9 @@ impl Subscription {
         })
     }
 
-    /// Returns the reason if the last attempt to subscribe failed for a missing right or at a node that is too old, or if
-    /// password or certificate failed at all nodes that can be reached. Check it after [`SubscriptionEvent::Disconnected`].
-    /// The subscription keeps trying until it is dropped, but succeeds only after an operator has changed the nodes.
+    /// Returns why the subscription is denied: the last attempt lacked an access right, the node is too old, or the
+    /// password or certificate failed at all reachable nodes. Check this after [`SubscriptionEvent::Disconnected`]. The
+    /// subscription keeps trying until it is dropped, but succeeds only after an operator has changed the nodes.
     pub fn denial(&self) -> Option<String> {
         self.denial.borrow().clone()
     }

@@ -1,4 +1,5 @@
-//! Connects to a node and asks it for its cluster, before any other command. Also names a connection for changes.
+//! Connects to a node and asks for its cluster id, before any other command. If the connection will carry changes, also
+//! gives the connection a name, so that it can be revoked.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -29,7 +30,7 @@ pub(super) struct Greeted {
     pub(super) outgoing: Outgoing,
     /// `None` for a node of the first release.
     pub(super) nodes: Option<NodesLine>,
-    /// The name, if the node has taken it.
+    /// The connection's name, if the node has accepted it.
     pub(super) name: Option<ConnectionName>,
 }
 
@@ -46,7 +47,8 @@ pub(super) async fn greet(
     greeted.unwrap_or(Err(NotOpened::Failed(ConnectionError::NoAnswer(limit))))
 }
 
-/// Sends `NODES` and the name. A node sends nothing after its answers, so no later bytes are lost.
+/// Sends `NODES` and the connection's name, and reads the answers. A node sends nothing after these answers, so no
+/// later bytes are lost.
 async fn ask(
     mut incoming: Incoming,
     mut outgoing: Outgoing,

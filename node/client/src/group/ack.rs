@@ -182,7 +182,7 @@ impl Client {
             }
             Some(Reply::NotDelivered { offset }) => Outcome::Done(Err(AckError::NotDelivered { offset })),
             Some(Reply::NoSuchGroup { .. }) => Outcome::Done(Err(AckError::NoSuchGroup)),
-            // The user may have lost a right since the earlier attempt.
+            // Report `Unknown`, because an earlier attempt may have succeeded before the user lost the access right.
             Some(Reply::Refused { .. }) if may_be_done => {
                 Outcome::Done(Err(AckError::Unknown(answer.reply.clone())))
             }

@@ -10,11 +10,11 @@ use wiber_protocol::line::RecordLine;
 
 use crate::dialer::ClusterId;
 
-/// Maximum number of remembered records, four times what a member holds. Beyond it, the offset that is farthest from the
-/// newest delivery is forgotten and can no longer be acknowledged.
+/// Maximum number of remembered deliveries: four times the number of records that a member can hold. Beyond this limit,
+/// the offset that is farthest from the newest delivery is forgotten and can no longer be acknowledged.
 const MAX_REMEMBERED: usize = 4_096;
 
-/// Shared by a member, its task and its handles.
+/// Tracks which records a member has received since its last restart. Shared by the member, its task and its handles.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deliveries(Arc<Mutex<State>>);
 
@@ -33,7 +33,7 @@ impl Deliveries {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the cluster of a new connection, and whether all earlier records are outdated.
+    /// Records the cluster of a new connection. `is_restart` means that all earlier records are outdated.
     pub(super) fn connected(&self, cluster: Option<ClusterId>, is_restart: bool) {
         let mut state = self.lock();
         state.cluster = cluster.or(state.cluster.take());
@@ -43,12 +43,12 @@ impl Deliveries {
         }
     }
 
-    /// Notes that the program has taken the event of a restart.
+    /// Records that the program has received the event that reports a restart.
     pub(super) fn told(&self) {
         self.lock().untold -= 1;
     }
 
-    /// Notes that the program has taken `record`.
+    /// Records that the program has received `record`.
     pub(super) fn taken(&self, record: &RecordLine) {
         let mut state = self.lock();
         let (0, Some(taken)) = (state.untold, &mut state.taken) else {

@@ -15,10 +15,12 @@ use wiber_protocol::line::{GroupName, JobsCommand};
 use super::pause_meter::PauseMeter;
 use crate::{connection_error::ConnectionError, wire::Wire};
 
-/// For 5 ms after a confirmation, the node treats further jobs as confirmed, too.
+/// How long the client relies on a confirmation. The node treats jobs as confirmed for 5 ms after a confirmation, and
+/// this value is slightly shorter.
 const CONFIRMED_FOR: Duration = Duration::from_millis(4);
 
-/// Shared by a worker and the task of its member.
+/// The state with which a worker asks the node to extend its jobs (`HOLD`). Shared by the worker and the task of its
+/// group member.
 #[derive(Clone)]
 pub(super) struct HoldState {
     group: GroupName,
@@ -27,7 +29,7 @@ pub(super) struct HoldState {
 }
 
 struct HoldTimes {
-    /// The pauses of the member's task.
+    /// Measures how long the member's task was paused.
     pulse: PauseMeter,
     confirmed: Instant,
 }
@@ -53,7 +55,7 @@ impl HoldState {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues the commands that follow the join. An older node refuses them, which does no harm.
+    /// Queues `HOLD` and the first confirmation, which follow the join. An older node refuses both, which does no harm.
     pub(super) fn begin(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
@@ -72,7 +74,7 @@ impl HoldState {
         wire.flush().await
     }
 
-    /// Waits for the next tick, and notes that the member's task runs. Cancel safe.
+    /// Waits for the next tick, and records that the member's task is running. Cancel safe.
     pub(super) async fn tick(&self) {
         let pulse = self.times().pulse;
         pulse.due().await;

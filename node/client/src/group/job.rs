@@ -65,7 +65,7 @@ impl Client {
         }
     }
 
-    /// Returns a handle for a job that was a part of a batch or a finish.
+    /// Returns a handle for a job that was stored as part of a batch or of [`crate::Group::finish`].
     pub fn job_of(&self, queue: &str, stored: &Published) -> JobHandle {
         let handle = JobHandle {
             offset: stored.offset,
@@ -126,7 +126,8 @@ impl JobHandle {
         }
     }
 
-    /// Sets how long [`Self::retry`], [`Self::cancel`] and [`Self::signal`] look for a node. The default is [`DEFAULT_ACK_DEADLINE`].
+    /// Sets how long [`Self::retry`], [`Self::cancel`] and [`Self::signal`] keep trying to reach a node. The default is
+    /// [`DEFAULT_ACK_DEADLINE`].
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }
@@ -161,9 +162,10 @@ impl JobHandle {
         self.steer(Steering::Retry).await
     }
 
-    /// Cancels the job. The answer has the count 0 if the job is over, and no state if the cluster does not know it.
+    /// Cancels the job. If the job has already ended, the answer's count is 0. If the cluster does not know the job,
+    /// the answer has no state.
     ///
-    /// Below log format 5, the job must be delayed, or the handle must come from its enqueue.
+    /// Below log format 5, the job must be delayed, or this handle must be the one that enqueuing the job returned.
     pub async fn cancel(&self) -> Result<Steered, WorkError> {
         match self.steer(Steering::Cancel).await {
             Err(refusal) if refusal.needs_upgrade() => Box::pin(self.cancel_in_older()).await?.ok_or(refusal),
@@ -171,8 +173,8 @@ impl JobHandle {
         }
     }
 
-    /// Like [`Self::cancel`], and asks a Python worker with processes to kill the handler's process. The job may be cancelled
-    /// already. It needs log format 6.
+    /// Like [`Self::cancel`], and also asks the worker to kill the handler's process. This applies to Python workers
+    /// that run handlers in processes. Can be called for a job that is already cancelled. Needs log format 6.
     pub async fn kill(&self) -> Result<Steered, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         let request = JobRequest::Kill { queue, job };
@@ -194,7 +196,8 @@ impl JobHandle {
 
     /// Waits until the job is done, dead, cancelled or lost. The record may lack the job's data, key and attempts.
     ///
-    /// A node pushes the job's end, and a failover only delays it. Up to 65,536 waits of a client share one connection.
+    /// A node notifies the client when the job ends, and a failover only delays that notification. Up to 65,536 waits
+    /// of a client share one connection.
     pub async fn wait(&self, time: Duration) -> Result<JobRecord, ResultError> {
         let began = Instant::now();
         match timeout(time, self.client.waits.wait(self, WantedDetails::Record)).await {

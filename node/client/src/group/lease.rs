@@ -23,12 +23,14 @@ const HURRIED_PAUSE: Duration = Duration::from_millis(500);
 /// this often.
 const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
 
-/// A node takes back a job that has not reached its worker after 2 s or more.
+/// A delivery older than this is checked with the cluster before its work begins. The value is below 2 s, the earliest
+/// time at which a node takes back a job that has not reached its worker.
 const STALL: Duration = Duration::from_millis(1_500);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
 type LeaseTerms = (String, Duration, Duration);
-/// The offset and the id of a record. In a new cluster, an offset can name another record.
+/// Identifies a record by its offset and its id. The offset alone is not enough, because in a new cluster it can belong
+/// to another record.
 type Name = (u64, String);
 
 fn terms_of(record: &RecordDetails) -> Option<LeaseTerms> {
@@ -62,7 +64,7 @@ impl Leases {
         })
     }
 
-    /// Notes that the member's connection has ended.
+    /// Shortens the pause between extensions for all leases. Called when the member's connection has ended.
     pub(super) fn hurry(&self) {
         for terms in self.lock().values() {
             terms
@@ -132,8 +134,9 @@ impl Lease {
         }
     }
 
-    /// Like [`Self::during`], but drops `work` and returns `None` within about 3 s after the job was cancelled. Answer the job
-    /// then, in any way: its key stays locked until an answer or the deadline.
+    /// Like [`Self::during`], but drops `work` and returns `None` within about 3 s after the job was cancelled. You
+    /// should then still answer the job (any answer will do), because its key stays locked until an answer or the
+    /// deadline.
     pub async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -151,10 +154,10 @@ impl Lease {
         }
     }
 
-    /// Ends the lease and returns the newest receipt. Call this before a nack, or else the lease would take the
-    /// redelivery.
+    /// Ends the lease and returns the newest receipt. Call this before a nack. Otherwise the redelivery would only
+    /// renew this lease, and the member would not report the record again.
     pub fn end(self) -> String {
-        // The member's task can renew the lease until it is dropped.
+        // Read the receipt after the drop, because the member's task can renew the lease until then.
         let terms = self.terms.subscribe();
         drop(self);
         terms.borrow().0.clone()

@@ -58,7 +58,8 @@ pub(super) struct MemberTask {
     pub(super) origin: Origin,
     pub(super) deliveries: Deliveries,
     pub(super) leases: Leases,
-    /// Whether the member joins an existing group, and extends its records.
+    /// Whether the member belongs to a worker: it joins only an existing group, and extends the deadlines of its
+    /// records.
     pub(super) is_worker: bool,
     /// Cancelled when the member wants no further records.
     pub(super) drain: CancellationToken,
@@ -240,12 +241,13 @@ impl MemberTask {
 
     fn answered(&mut self, is_accepted: bool) {
         if let Some(waiter) = self.unanswered.pop_front().flatten() {
-            // The program may have stopped waiting.
+            // Ignore a failed send, because the program may have stopped waiting.
             let _ = waiter.send(is_accepted);
         }
     }
 
-    /// Checks on a new connection that cluster and topic are still the same. Otherwise tells the program.
+    /// Checks on a new connection that the cluster and the topic have not been replaced. If they have, reports a
+    /// restart to the program.
     async fn check_origin(&mut self, wire: &mut Wire, node: &str) -> Result<(), Disconnect> {
         let line = wire.origin(&self.topic).await?;
         if !self.was_member {
@@ -261,7 +263,8 @@ impl MemberTask {
             self.group,
             self.topic
         );
-        // If the group is gone, the member creates it again. The new group must get what was published meanwhile.
+        // Adjust the start position, because the member creates the group again if it is gone. The new group must get
+        // the records that were published meanwhile.
         self.options.start = match self.options.start {
             SubscribeStart::New => unseen,
             SubscribeStart::From(_) => SubscribeStart::Beginning,
@@ -276,7 +279,7 @@ impl MemberTask {
                     permit.map_err(|_| Disconnect::Dropped)?.send((event, Some(restart), None));
                     return Ok(());
                 }
-                // These nacks are outdated.
+                // Discard these nacks, because they refer to records from before the restart.
                 Some(_) = self.nacks.recv() => {}
             }
         }
@@ -288,7 +291,8 @@ impl MemberTask {
         let node = client.nodes.get(at);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node, ConnectionPurpose::Changes).await?;
-        // A late copy of an earlier join could create the group again, or undo a change of its timeouts.
+        // Revoke the lost connections first. A late copy of an earlier join could create the group again, or undo a
+        // change of its timeouts.
         let revoked = client
             .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
             .await;

@@ -65,7 +65,7 @@ impl PauseMeter {
         sleep_until(self.last_beat.of_runtime + TICK).await;
     }
 
-    /// Notes that the loop runs. Returns how long a job that arrives now may have waited.
+    /// Records that the loop is running. Returns how long a job that arrives now may have waited.
     pub(crate) fn beat(&mut self) -> Duration {
         let moment = Moment::now();
         let (now, pause) = (moment.of_runtime, moment.since(self.last_beat));

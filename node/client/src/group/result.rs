@@ -105,7 +105,8 @@ impl Client {
 }
 
 impl QueueHandle {
-    /// Names the result of a job that was enqueued with [`Publish::ask_result`], like [`Client::result_of`].
+    /// Returns a handle for awaiting the result of a job that was enqueued with [`Publish::ask_result`], like
+    /// [`Client::result_of`].
     pub fn result_of(&self, job: &Published) -> AwaitedResult {
         let awaited = self.group.client.result_of(&self.group.topic, &job.id);
         awaited.offset(job.offset).group(QUEUE_GROUP)

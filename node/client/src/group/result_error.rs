@@ -9,7 +9,8 @@ pub enum ResultError {
     /// The job was not published, or it is unknown whether it was.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// The time is over. The job goes on, and its result may still come. The text says what is known of the job.
+    /// The wait has timed out. The job continues, and its result may still come. The text says what is known of the
+    /// job.
     #[error("no result came in time: {0}")]
     TimedOut(String),
     /// The job is a dead letter. Its last error is here, if a worker has reported one.
@@ -31,7 +32,7 @@ pub enum ResultError {
         "the job is done without a result: it has not asked for one, its worker stores none, or the result has expired or found no room"
     )]
     Missing,
-    /// The job is done, and its record lacks the result for this reason.
+    /// The job is done, but its result was not kept. The text gives the reason.
     #[error("the job is done without its result: {0}")]
     NotKept(String),
     /// The request is invalid, or the right to read the results is missing.

@@ -121,9 +121,9 @@ impl Group {
 
     /// Reports that the job is done.
     ///
-    /// Like a nack and a rejection, the call succeeds only if the answer with this receipt has taken effect. If an attempt
-    /// gets no reply, the client asks the cluster whether that attempt took effect. If the cluster cannot tell, the error is
-    /// [`WorkError::Unknown`].
+    /// Like a nack and a rejection, the call succeeds only if the answer with this receipt has taken effect. If an
+    /// attempt gets no reply, the client asks the cluster whether that attempt took effect. If the cluster cannot tell,
+    /// the error is [`WorkError::Unknown`].
     pub async fn ack(&self, receipt: &str) -> Result<(), WorkError> {
         self.end_delivery(receipt, Verdict::Ack, LastAnswer::Acked).await
     }
@@ -163,7 +163,7 @@ impl Group {
         .await
     }
 
-    /// Starts the deadline again, and returns the time until it ends.
+    /// Restarts the job's acknowledgement timeout, and returns the time until the new deadline.
     pub async fn extend(&self, receipt: &str) -> Result<Duration, WorkError> {
         let request = WorkRequest::Answer {
             receipt: receipt.to_owned(),
@@ -252,7 +252,8 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // A repeated finish returns the original offsets, unless they have left the duplicate window.
+        // Pass no fallback result: a repeated finish returns the original offsets itself, unless they have left the
+        // duplicate window.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
@@ -263,7 +264,7 @@ impl Group {
         matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
 
-    /// Sends an answer that makes its receipt expire.
+    /// Sends an answer that ends the job's delivery, after which the receipt is no longer valid.
     async fn end_delivery(&self, receipt: &str, verdict: Verdict, own: LastAnswer) -> Result<(), WorkError> {
         let command = Bytes::from(self.line(WorkRequest::Answer {
             receipt: receipt.to_owned(),
@@ -321,7 +322,8 @@ impl Group {
         }
     }
 
-    /// The result is [`LastAnswer::Unknown`] also if no node replies, or if the node's release is too old.
+    /// Asks the cluster how the job with `receipt` was last answered. Also returns [`LastAnswer::Unknown`] if no node
+    /// replies, or if the node's release is too old.
     async fn last_answer(&self, receipt: &str, until: Instant) -> LastAnswer {
         let (inner, mut line) = (&self.client.inner, Vec::new());
         let command = ReceiptCommand {
@@ -343,7 +345,8 @@ impl Group {
         last.unwrap_or(LastAnswer::Unknown)
     }
 
-    /// Sends a quick request. `result` returns `None` for a line that is no success.
+    /// Sends a request that the node answers without waiting. `result` parses a successful reply, and returns `None`
+    /// for any other line.
     async fn ask<T>(
         &self,
         request: WorkRequest,

@@ -57,7 +57,7 @@ pub enum WorkerEvent {
 pub struct Worker {
     group: Group,
     setup: GroupSetup,
-    /// The declaration, if the group is that of a queue.
+    /// If the group belongs to a queue, the settings with which the worker declares that queue.
     queue: Option<(QueueChanges, Option<Declarer>)>,
     name: Option<String>,
     version: Option<String>,
@@ -117,7 +117,8 @@ impl Worker {
         Self { parallel, ..self }
     }
 
-    /// Sets after which time a job is stopped and has failed. The default is [`DEFAULT_MAX_RUN`].
+    /// Sets the maximum run time of a job. After this time, the job is stopped and counts as failed. The default is
+    /// [`DEFAULT_MAX_RUN`].
     pub fn max_run(self, max_run: Duration) -> Self {
         Self { max_run, ..self }
     }
@@ -201,7 +202,8 @@ impl Worker {
             holding: holding.clone(),
         };
         let mut member = client.join_as(topic, name, options, Some(terms))?;
-        // After a lost connection, the new node does not count the jobs that still run.
+        // Limit the running jobs with a semaphore, because after a lost connection the new node does not count the jobs
+        // that still run.
         let (handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
         let (mut jobs, mut pulse) = (FuturesUnordered::new(), PauseMeter::new());
         loop {

@@ -56,7 +56,7 @@ impl NewJob {
         self.with(|message| message.header(key, value))
     }
 
-    /// Lets the job start only after this much of the cluster's running time.
+    /// Delays the job's start by this duration. Only time during which the cluster is running counts.
     pub fn delay(self, delay: Duration) -> Self {
         self.with(|message| message.delay(delay))
     }
@@ -101,7 +101,8 @@ impl NewJob {
         self
     }
 
-    /// Makes a replacement due at most this long after the first job of its series was enqueued.
+    /// Limits how far replacements can postpone a unique job: a replacement is due at most this long after the first of
+    /// the replaced jobs was enqueued.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.options.max_delay_ms = Some(millis(delay));
         self
@@ -118,8 +119,8 @@ impl NewJob {
         Self { options, ..self }
     }
 
-    /// Returns the job as a part of a [batch](crate::Client::send_batch) or a [finish](crate::Group::finish). These declare
-    /// `queue` if it does not exist.
+    /// Turns the job into a message for `queue`, to be sent in a [batch](crate::Client::send_batch) or a
+    /// [finish](crate::Group::finish). Both calls declare `queue` if it does not exist.
     #[must_use]
     pub fn to(self, queue: impl Into<String>) -> Publish {
         Publish {

@@ -8,9 +8,11 @@ use super::Publish;
 const ADDED_BYTES: [usize; 3] = [270, 30, 40];
 
 impl Publish {
-    /// Continues a trace: adds the headers `traceparent` and `tracestate` with the values that `header` returns for these names.
+    /// Continues a trace: adds the headers `traceparent` and `tracestate` with the values that `header` returns for
+    /// these names.
     ///
-    /// A trace never makes a message fail. So it is left out if the message has its own, or has no room for more headers.
+    /// Tracing never makes a message fail. So the headers are left out if the message already has a trace, or if they
+    /// would exceed the limits for headers.
     #[must_use]
     pub fn traced(mut self, header: impl Fn(&str) -> Option<String>) -> Self {
         for name in ["traceparent", "tracestate"] {

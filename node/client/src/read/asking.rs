@@ -30,7 +30,8 @@ impl Inner {
         Ok(self.read_with_source(read).await?.0)
     }
 
-    /// Asks the node that has answered a read for the origin of `topic`. Returns `None` if the node is too old to tell.
+    /// Asks the node that has answered a read when `topic` was created (`ORIGIN`). Returns `None` if the node is too
+    /// old for this request.
     pub(crate) async fn origin_at(
         &self,
         source: &Source,
@@ -166,7 +167,7 @@ impl Inner {
         };
         let longest = self.options.attempt_timeout;
         let answer = self.ask_node(node, &command, read.consistency, longest).await?;
-        // An answer that rejects the read itself says nothing about the node.
+        // Treat a rejection of the read itself as success, because it does not show that the node is behind.
         judge(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
     }
 }

@@ -1,4 +1,4 @@
-//! Reads a page when a [`Meter`] has room for it.
+//! Reads a page once a [`Meter`] has reserved memory for it.
 
 use std::{pin::pin, time::Duration};
 
@@ -19,7 +19,7 @@ const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
 const NO_ROOM: &str = "other reads and slow clients use up the memory for pages; try again later";
 
 impl Inner {
-    /// Waits until `meter` has room for the record of a job, or for a page of jobs.
+    /// Waits until `meter` has reserved memory for the record of a job, or for a page of jobs.
     pub(crate) async fn room_for_jobs(&self, meter: &dyn Meter) -> Result<impl Send, &'static str> {
         let room = async {
             (

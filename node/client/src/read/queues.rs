@@ -11,7 +11,8 @@ use super::{Read, ReadError, ReadFrom};
 use crate::{Client, Inner};
 
 impl Client {
-    /// Returns for each topic whether it is a queue. One strong read of the first topic serves all of them.
+    /// Returns for each topic whether it is a queue. A single strong read, of the first topic, ensures that the node is
+    /// up to date for all topics.
     pub async fn are_queues(&self, topics: &[String]) -> Result<Vec<bool>, ReadError> {
         let Some(first) = topics.first() else {
             return Ok(Vec::new());

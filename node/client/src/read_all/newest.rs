@@ -42,7 +42,8 @@ impl ReadAll {
         Ok(first.map_or((newest.first_offset(), Some(newest)), |first| (first, None)))
     }
 
-    /// Returns whether the list of topics shows that there is no gap up to `end`. Without the list, the caller counts.
+    /// Returns whether the topic listing shows that the offsets up to `end` have no gap. Returns false if the listing
+    /// is unavailable, and the caller then counts the records itself.
     async fn is_gapless(&self, end: u64) -> bool {
         matches!(
             self.client.listed_topic(&self.read.topic).await,

@@ -1,8 +1,8 @@
 //! The subscription that receives the replies to a client's requests. The first request starts it.
 //!
-//! The subscription follows a new cluster by itself, but nodes of the first release do not name their cluster. There the
-//! client notices a new one after a reconnect, because the inbox topic is shorter than before. It then reads the topic from
-//! the beginning.
+//! The subscription switches to a new cluster by itself, but nodes of the first release do not report their cluster id.
+//! With such nodes, the client detects a new cluster after a reconnect, because the inbox topic is shorter than before.
+//! The client then reads the topic from the beginning.
 
 use std::{
     collections::{BTreeMap, HashMap},

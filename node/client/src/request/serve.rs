@@ -79,7 +79,8 @@ impl Client {
         let handle = member.handle();
         let most = options.in_flight();
         let mut answers = FuturesUnordered::new();
-        // The requests whose answers are being computed. In a new cluster, an offset can name another request.
+        // The offsets and ids of the requests whose answers are being computed. The id is needed because in a new
+        // cluster, an offset can belong to another request.
         let mut computing = HashSet::new();
         let mut pulse = PauseMeter::new();
         loop {
@@ -155,7 +156,8 @@ impl Client {
         };
         match self.reply(request, body).await {
             Ok(_) | Err(ReplyError::NoRequest) => {}
-            // The sender of a request chooses the reply's topic. A bad topic must not stop this member.
+            // Do not stop this member if the reply is rejected: the sender of the request chooses the reply's topic,
+            // and may have chosen a bad one.
             Err(ReplyError::Publish(PublishError::Rejected(reason)))
                 if denial::is_of_command(&reason) || Refusal::of(&reason) == Some(Refusal::TopicFull) =>
             {

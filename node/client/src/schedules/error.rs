@@ -23,7 +23,7 @@ pub enum ScheduleError {
     /// The request is invalid. The text says why.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster has no room for the schedule. The text names the limits.
+    /// The schedule would exceed the cluster's limits for schedules. The text names the limits.
     #[error("{0}")]
     TooMany(String),
     /// A member of the cluster is too old for schedules, or is pinned to an older log format.

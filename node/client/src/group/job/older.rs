@@ -12,7 +12,7 @@ use wiber_protocol::{
 use super::JobHandle;
 use crate::{JobQuery, JobsToCancel, QUEUE_GROUP, ResultError, TopicError, WorkError};
 
-/// A longer time could overflow an instant.
+/// The upper limit of a wait. A longer duration could overflow an `Instant`.
 const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365 * 30);
 
 impl JobHandle {
@@ -59,7 +59,7 @@ impl JobHandle {
         (record.id, record.offset, record.state) = (self.id().to_owned(), offset, JobStatus::Done);
         let end = match place {
             Some(Whereabouts::Cancelled) => Err(ResultError::Cancelled),
-            // A result can outlast its job.
+            // Look for a result before reporting `NoSuchJob`, because a result can outlast its job.
             Some(Whereabouts::Unknown)
                 if !self.is_ahead && matches!(timeout_at(until, awaited.read()).await, Ok(Ok((None, _)))) =>
             {
@@ -85,7 +85,7 @@ impl JobHandle {
         Ok(record)
     }
 
-    /// Returns `None` if the handle cannot name the job.
+    /// Cancels the job in a cluster below log format 5. Returns `None` if this handle cannot identify the job there.
     pub(super) async fn cancel_in_older(&self) -> Result<Option<Steered>, WorkError> {
         let mut steered = Steered::default();
         if let Some(offset) = self.offset {
@@ -95,7 +95,7 @@ impl JobHandle {
                 .deadline(self.deadline);
             let mut query = JobQuery::default();
             query.offset = Some(offset);
-            // After a restore, the offset can belong to another job.
+            // Compare the job's id before cancelling, because after a restore the offset can belong to another job.
             let listed = group.jobs(query).await?.jobs.pop();
             if let Some(job) = listed.filter(|job| job.id.as_ref().is_none_or(|id| id == self.id())) {
                 steered.state = Some(job.state.into());

@@ -22,7 +22,8 @@ impl Client {
         self.read_jobs(&request, result).await
     }
 
-    /// Returns a day of figures for each name of job, in one `queue` or in all that the user may read. It needs log format 5.
+    /// Returns one day of counts and durations for each job name, in one `queue` or in all queues that the user may
+    /// read. Needs log format 5.
     pub async fn figures(&self, queue: Option<&str>) -> Result<Figures, WorkError> {
         let mut all = self.figures_after(queue, None).await?;
         while let Some(after) = all.next_after.take() {

@@ -53,8 +53,8 @@ impl Client {
 }
 
 impl Group {
-    /// Like [`JobHandle::steps`], for the job of a current receipt. A job has steps of earlier runs only if it came with
-    /// [`crate::RecordDetails::steps`].
+    /// Like [`JobHandle::steps`], for the job that was delivered with `receipt`, which must still be valid. A job has
+    /// steps from earlier runs only if its delivery had [`crate::RecordDetails::steps`] set.
     pub async fn steps(&self, receipt: &str, name: Option<&str>, from: u64) -> Result<StepPage, WorkError> {
         let of = StepsOf::Receipt(receipt.to_owned());
         let page = self
@@ -64,7 +64,7 @@ impl Group {
         page.ok_or_else(|| WorkError::ReceiptExpired("the cluster does not know its job".to_owned()))
     }
 
-    /// Like [`JobHandle::children`], for the job of a current receipt.
+    /// Like [`JobHandle::children`], for the job that was delivered with `receipt`, which must still be valid.
     pub async fn children(&self, receipt: &str, query: &ChildQuery) -> Result<Option<ChildPage>, WorkError> {
         let of = StepsOf::Receipt(receipt.to_owned());
         self.client
@@ -89,10 +89,10 @@ impl JobHandle {
             .await
     }
 
-    /// Sends the signal for which the job waits, now or later. Returns `false` for an unknown job.
+    /// Sends a signal that the job is waiting for, or will wait for later. Returns `false` for an unknown job.
     ///
-    /// A repeat with the same data changes nothing. Other data, a wait that has timed out and a job that is over get
-    /// [`crate::WorkRefusal::SignalRefused`].
+    /// Repeating a signal with the same data changes nothing. The call fails with [`crate::WorkRefusal::SignalRefused`]
+    /// if a repeat has other data, if the job's wait has timed out, or if the job has ended.
     pub async fn signal(&self, signal: &JobSignal) -> Result<bool, WorkError> {
         let request = StepRequest::Signal {
             job: self.job.clone(),

@@ -35,7 +35,7 @@ const MAX_UNANSWERED: usize = 1024;
 /// The connection is closed after this time without a wait.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
-/// The end of a wait. `None` stands for a job that the cluster does not know.
+/// The result of a wait for a job. `None` means that the cluster does not know the job.
 type Ended = Result<Option<Box<JobRecord>>, WorkError>;
 
 /// What a waiter needs of the job's record.
@@ -60,7 +60,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The open waits, by tag. Each wait belongs to a caller, and the node refuses waits beyond its limit.
+    /// The open waits, by tag. The map needs no limit of its own: each wait belongs to a caller, and the node refuses
+    /// waits beyond the node's limit.
     open: BTreeMap<u64, Wait>,
     last_tag: u64,
     /// The open waits up to this tag have been sent on the current connection.
@@ -118,7 +119,7 @@ impl Waits {
     }
 }
 
-/// Removes the wait with this tag when its caller leaves.
+/// A guard that removes the wait with this tag when its caller stops waiting.
 struct Registered<'a>(&'a Shared, u64);
 
 impl Drop for Registered<'_> {
@@ -144,7 +145,7 @@ impl Shared {
             let whole = std::mem::take(&mut **record);
             (record.id, record.serial, record.state) = (whole.id, whole.serial, whole.state);
         }
-        // The caller may be leaving just now.
+        // Ignore a failed send, because the caller may have just stopped waiting.
         let _ = wait.caller.send(ended);
     }
 
@@ -205,7 +206,7 @@ impl Task {
                     self.shared.end(tag, Err(WorkError::Rejected(denial.clone())));
                 }
             }
-            // The reads that follow a wait must not try the failed node first.
+            // Prefer another node, so that the reads that follow a wait do not try the failed node first.
             if self.client.preferred() == node {
                 self.client.prefer(self.client.after(node));
             }
@@ -214,7 +215,8 @@ impl Task {
         }
     }
 
-    /// Uses one node until it fails or no wait is left. Reads of `queue` show whether the node is current.
+    /// Serves the waits through one node, until that node fails or no wait is left. Reads `queue` to check whether the
+    /// node is up to date.
     async fn serve(&mut self, node: usize, queue: &str) -> Result<(), ConnectionError> {
         let client = Arc::clone(&self.client);
         let mut wire = Wire::connect(&client, &client.nodes.get(node), ConnectionPurpose::Reads).await?;

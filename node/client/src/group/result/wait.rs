@@ -33,11 +33,12 @@ pub struct AwaitedResult {
     topic: String,
     id: String,
     offset: Option<u64>,
-    /// The group whose result counts, once it is known.
+    /// The consumer group whose result is awaited, once that group is known.
     group: OnceLock<String>,
-    /// What the error of a timeout says.
+    /// What is known about the job so far. This text goes into the error after a timeout.
     known: Mutex<String>,
-    /// Whether the wait relies on a node to push the job's end. Until then, such a wait gets no information about the job.
+    /// Whether the wait relies on a node to push a notification of the job's end. Before that notification, the wait
+    /// gets no information about the job.
     is_pushed: AtomicBool,
 }
 
@@ -129,7 +130,8 @@ impl AwaitedResult {
             Some(result) = Box::pin(self.result_in_record()) => return result,
             end = self.await_end() => end,
         };
-        // The result is stored together with the job's end, and the subscription may not have delivered it yet.
+        // Read once more before reporting the error. The result is stored together with the job's end, and the
+        // subscription may not have delivered it yet.
         self.read().await?.0.ok_or(end)
     }
 
@@ -143,7 +145,8 @@ impl AwaitedResult {
         loop {
             match results.next_detailed().await {
                 Detailed::Record(result) if self.is_own(&result).await => return Ok(*result),
-                // A node that is too old to subscribe by key can still be read. A missing right fails the read, too.
+                // The subscription was refused, so read instead. A read works on a node that is too old to subscribe by
+                // key. If an access right is missing, the read reports that.
                 Detailed::Other(SubscriptionEvent::Disconnected { .. }) if results.denial().is_some() => {
                     if let (Some(result), _) = self.read().await? {
                         return Ok(result);
@@ -192,7 +195,8 @@ impl AwaitedResult {
         }
     }
 
-    /// Returns the group whose result counts. Returns `None` if the topic has none or several, or if they cannot be listed.
+    /// Returns the consumer group whose result is awaited. Returns `None` if the topic has no group or several, or if
+    /// the groups cannot be listed.
     async fn find_group(&self) -> Option<&str> {
         if self.group.get().is_none() {
             let listed = Box::pin(self.client.groups(Some(&self.topic))).await;

@@ -9,7 +9,7 @@ use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, link::OLDER_FOR
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// The receipt is not current. The text says why.
+    /// The receipt is no longer valid. The text says why.
     #[error("the receipt has expired: {0}")]
     ReceiptExpired(String),
     /// The job was cancelled, so the answer does not change its outcome. The answer has still freed the job's key, unless it
@@ -28,7 +28,7 @@ pub enum WorkError {
     /// The cluster has refused the request for this reason, which the text explains.
     #[error("{1}")]
     Refused(WorkRefusal, String),
-    /// A message of a finish or a step was refused, or is a duplicate. The receipt stays current.
+    /// A message of a finish or a step was refused, or is a duplicate. The receipt stays valid.
     #[error(transparent)]
     Message(#[from] BatchError),
     /// The request is invalid, or access was denied.
@@ -55,8 +55,9 @@ impl WorkError {
             .unwrap_or(self)
     }
 
-    /// Returns the error for a refused finish if the cause of the refusal could not be removed. An outage is not blamed on
-    /// the finish's messages, because it must not cost the job an attempt.
+    /// Returns the error for a refused finish, after the client has failed to remove the cause (for example, to declare
+    /// a missing queue). An outage is not reported as an error of the finish's messages, because an outage must not
+    /// cost the job an attempt.
     pub(super) fn of_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),
@@ -64,14 +65,15 @@ impl WorkError {
         }
     }
 
-    /// Whether the delivery of the receipt is over.
+    /// Whether this error means that the delivery has ended, so that its receipt is no longer valid.
     pub(super) fn ends_receipt(&self) -> bool {
         matches!(self, Self::ReceiptExpired(_) | Self::Cancelled)
     }
 
     /// Returns the error for a definite refusal.
     pub(crate) fn of(line: &str) -> Option<Self> {
-        // The client checks each command before it sends it. So only an older node does not understand one.
+        // Treat these errors as a sign of an older node. The client validates each command before sending, so a current
+        // node would understand the command.
         if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {
             return Some(Self::Refused(
                 WorkRefusal::NeedsUpgrade,
@@ -88,7 +90,7 @@ impl WorkError {
             (_, Reply::OffsetOutOfRange { start, .. }) => Self::Rejected(format!(
                 "the group cannot start there: the offsets below {start} are deleted"
             )),
-            // Another node may be able to read the records.
+            // Return `None`, so that the request is retried: another node may be able to read the records.
             (_, Reply::Refused { text }) if text.starts_with("cannot_read") => return None,
             (_, Reply::Refused { .. }) => Self::Rejected(line.to_owned()),
             _ => return None,

@@ -91,9 +91,9 @@ impl Group {
         inner.retry_with(Repeat::NotIdempotent, until, attempt).await?
     }
 
-    /// Cancels jobs for this group, and returns their number. A dead job is dropped. If jobs are selected by key, a dead job
-    /// is dropped only if it parks that key. The worker of a running job gets [`WorkError::Cancelled`] for its next answer
-    /// or extension.
+    /// Cancels jobs for this group, and returns their number. A dead job is dropped. If jobs are selected by key, a
+    /// dead job is dropped only if it parks (blocks) that key. The worker of a running job gets
+    /// [`WorkError::Cancelled`] for its next answer or extension.
     ///
     /// If an attempt gets no reply, the client repeats it. The number of jobs that the first attempt cancelled is then
     /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
@@ -165,7 +165,8 @@ impl Group {
 }
 
 impl Client {
-    /// Asks each node once for a list. `result` returns `None` for another reply.
+    /// Requests a list, and asks each node at most once. `result` parses the list, and returns `None` for any other
+    /// reply.
     pub(crate) async fn list<T>(
         &self,
         command: &JobsCommand,
@@ -183,7 +184,8 @@ impl Client {
         command: &Bytes,
         result: impl Fn(&str) -> Option<T>,
     ) -> Result<T, WorkError> {
-        // During an upgrade, another node may know the command.
+        // If a node is too old, remember its refusal and ask the next node. During an upgrade, another node may know
+        // the command.
         let mut too_old = None;
         let judge = |Answer { reply, .. }| {
             if let Some(list) = result(&reply) {

@@ -1,4 +1,5 @@
-//! Ends an attempt with its result or its whole error, which a queue keeps in the job's record from log format 5 on.
+//! Ends a job's attempt with a result or with the full error. From log format 5 on, a queue stores both in the job's
+//! record.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ impl JobValue {
         }
     }
 
-    /// Says why the worker cannot send the result.
+    /// Creates a placeholder for a result that the worker cannot send. `cause` says why.
     pub fn missing(cause: impl Into<String>) -> Self {
         Self {
             missing: Some(cause.into()),
@@ -50,7 +51,7 @@ impl JobValue {
         self
     }
 
-    /// Fills in the message of [`Publish::result_of`].
+    /// Puts this value into `result`, a message made by [`Publish::result_of`].
     fn fill(&self, result: Publish) -> Publish {
         let result = result.body(self.body.clone());
         match (&self.missing, &self.content_type) {
@@ -70,7 +71,8 @@ pub struct JobFailure {
 }
 
 impl JobFailure {
-    /// Asks for another attempt after the group's backoff. An error of more than 16 KiB loses its middle.
+    /// Creates a failure that asks for another attempt after the group's backoff. If the error is longer than 16 KiB,
+    /// its middle is cut out.
     pub fn new(error: impl Into<String>) -> Self {
         Self {
             join: None,
@@ -90,14 +92,14 @@ impl JobFailure {
         self
     }
 
-    /// Names the join whose children have caused the error. From log format 6 on, a retry of the job then runs again each
-    /// of those children that has no result.
+    /// Names the join (a step that waits for child jobs) whose children have caused the error. From log format 6 on, a
+    /// retry of the job then reruns each of those children that has no result.
     pub fn join(mut self, name: impl Into<String>) -> Self {
         self.join = Some(name.into());
         self
     }
 
-    /// Replaces the group's backoff.
+    /// Sets the delay before the next attempt, in place of the group's backoff.
     pub fn delay(mut self, delay: Option<Duration>) -> Self {
         self.command.delay_ms = delay.map(millis);
         self
@@ -208,7 +210,7 @@ impl Group {
                 .send_verdict(&line.into(), JobVerbs::Preferred, receipt, own)
                 .await
             {
-                // An older node may know the verb, but not this option.
+                // Retry without `join`, because an older node may know the command but not this option.
                 Err(refusal) if refusal.needs_upgrade() && join.is_some() => join = None,
                 Err(refusal) if refusal.needs_upgrade() => break,
                 answered => return answered,

@@ -1,4 +1,5 @@
-//! Sends jobs, alone or beside messages. It declares a missing queue, and falls back to plain messages below log format 5.
+//! Sends jobs, alone or together with messages. Declares a missing queue, and falls back to plain messages below log
+//! format 5.
 
 use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
@@ -10,10 +11,11 @@ use crate::{
     refusal::explained,
 };
 
-/// The messages and jobs of one commit, in the form in which they are sent next.
+/// The messages and jobs of one commit. After a refusal they may be converted, for example to plain messages, before
+/// they are sent again.
 pub(super) struct Parts<'a> {
     client: &'a Client,
-    /// The handle whose settings a missing queue gets.
+    /// If a queue is missing, it is declared with the settings of this handle.
     queue: Option<&'a QueueHandle>,
     pub(super) messages: Cow<'a, [Publish]>,
     until: Instant,
@@ -81,7 +83,7 @@ impl<'a> Parts<'a> {
         self.missing(name)?.declare_for_jobs(self.until).await.map(drop)
     }
 
-    /// Returns the handle that declares a missing queue, if the client may do that.
+    /// Returns the handle with which to declare the missing queue `name`. Fails if this client may not create queues.
     fn missing(&self, name: &str) -> Result<QueueHandle, PublishError> {
         if !self.client.creates_queues {
             return Err(PublishError::Rejected(explained(&format!(
@@ -105,7 +107,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Returns whether an older format has refused the parts because some of them are duplicates.
+    /// Returns whether a cluster below log format 5 has refused the batch because some of its parts are duplicates.
     fn has_duplicates(&self, ids: &[String], refused: &BatchError) -> bool {
         let is_repeat = |at: usize| ids.get(at).is_some_and(|id| ids[..at].contains(id));
         ids.len() > 1
@@ -114,7 +116,8 @@ impl<'a> Parts<'a> {
                 || refused.index.is_some_and(is_repeat))
     }
 
-    /// Sends the parts in their order, in ever smaller batches, until each batch has only duplicates or none.
+    /// Sends the parts in order, and keeps splitting a refused batch in half, until each batch has either only
+    /// duplicates or no duplicates.
     async fn send_halves(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
         let (mut stored, mut ends) = (Vec::new(), vec![ids.len(), ids.len() / 2]);
         while let Some(end) = ends.pop() {
@@ -141,7 +144,7 @@ impl<'a> Parts<'a> {
 }
 
 impl Client {
-    /// Like [`Self::send_batch`], for parts among which are jobs.
+    /// Like [`Self::send_batch`], for a batch that contains jobs.
     pub(crate) async fn send_jobs(
         &self,
         messages: &[Publish],
@@ -168,7 +171,8 @@ impl Client {
             }
         };
         for ((published, part), id) in stored.iter_mut().zip(messages).zip(&ids) {
-            // If this call has generated the id, a duplicate can only come from an earlier attempt of the same call.
+            // Do not report a duplicate if this call has generated the id, because the duplicate can then only come
+            // from an earlier attempt of the same call.
             if part.job.is_some() && part.id.is_none() && published.id == *id {
                 published.duplicate = false;
             }

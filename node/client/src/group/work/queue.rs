@@ -159,8 +159,8 @@ impl QueueHandle {
         }
     }
 
-    /// Takes the next job that has died without an answer, if there is one. Unless [`Self::crash_reported`] follows within a
-    /// minute, the job is offered again, three times in all.
+    /// Returns the next job that died without an answer from its worker, if there is one. Call [`Self::crash_reported`]
+    /// within a minute. Otherwise the job is offered again, up to three times in total.
     pub async fn next_crash(&self) -> Result<Option<Crashed>, WorkError> {
         self.ask_about_crash(None).await
     }
@@ -201,7 +201,7 @@ impl QueueHandle {
         // Programs expect this job's result in `results.<queue>`. The result is stored there only if the job is sent as a
         // plain message.
         if keep_result_ms(&job.headers).is_some() {
-            // If the queue cannot be looked up, the publish retries and reports the cause.
+            // Ignore a failed lookup of the queue, because the publish below retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
                 self.declare_again(until).await?;
             }
@@ -227,7 +227,8 @@ impl QueueHandle {
         *self.changes != QueueChanges::default()
     }
 
-    /// Without a declaration, the first job would create a topic that keeps its done jobs.
+    /// Declares the queue, unless this handle has already done so. Without a declaration, the first job would create an
+    /// ordinary topic, which keeps its done jobs.
     pub(crate) async fn declare_once(&self) -> Result<(), PublishError> {
         if self.is_declared.load(Relaxed) {
             return Ok(());

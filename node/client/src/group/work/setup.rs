@@ -45,7 +45,8 @@ impl GroupSetup {
         self
     }
 
-    /// Sets up to 32 delays after the first and further nacks. The last one repeats. By default, there is no delay.
+    /// Sets up to 32 retry delays: the first applies after the first nack, the second after the second nack, and so on.
+    /// The last delay repeats. By default, there is no delay.
     pub fn backoff(mut self, delays: impl IntoIterator<Item = Duration>) -> Self {
         self.changes.backoff_ms = Some(delays.into_iter().map(millis).collect());
         self

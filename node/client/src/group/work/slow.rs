@@ -75,7 +75,7 @@ impl Group {
             if !is_done && used.wire.is_shared {
                 // Limit the wait, so that the answer arrives before the connection's own `PING` is due.
                 let request = request(left().min(slice * (2 * SHARED_KEEPALIVES - 5)));
-                // The next round deals with a failure.
+                // After a failure, start the loop again: its first request reconnects or reports the error.
                 let Some(waited) = self.wait_long(&mut used, request).await else {
                     continue;
                 };
@@ -127,7 +127,7 @@ impl Group {
         self.settle(false, letters, 0..u64::MAX).await
     }
 
-    /// Frees the parked keys whose dead letters are deleted. [`Letters::All`] does that, too.
+    /// Frees the parked (blocked) keys whose dead letters have been deleted. [`Letters::All`] does that, too.
     pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
         self.settle(false, Letters::All, 1..1).await
     }
@@ -158,7 +158,7 @@ impl Group {
                 answered => answered?,
             };
             is_count_lost |= used.was_repeated;
-            // Only pulls take spare connections, so this one is closed.
+            // Close this connection instead of keeping it as a spare, because only pulls reuse spare connections.
             drop(used);
             let (WorkReply::Redriven(step) | WorkReply::Dropped(step)) = reply else {
                 return Err(WorkError::Unknown(
@@ -220,7 +220,7 @@ impl Group {
             let (records, line) = match self.exchange(&mut wire, &command, sleep_until(until)).await {
                 Ok(answer) => answer,
                 Err(reason) => {
-                    // The node's other connections have probably failed, too.
+                    // Discard the node's spare connections, because they have probably failed, too.
                     node.spare.clear();
                     return Outcome::Unknown {
                         reason: Reason::Said(reason.to_string()),

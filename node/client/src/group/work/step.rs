@@ -1,6 +1,8 @@
-//! What a running handler writes under its receipt: steps, waits, the pieces of joins, and progress (`docs/steps.md`).
+//! The requests that a running handler sends with its job's receipt: steps, waits for signals, lists of child jobs
+//! (joins), and progress (`docs/steps.md`).
 //!
-//! The cluster knows a step by its name and a child by its position, so a request whose answer was lost is simply sent again.
+//! The cluster identifies a step by its name and a child by its position, so a request whose answer was lost is simply
+//! sent again.
 
 use std::time::Duration;
 
@@ -78,8 +80,8 @@ impl Step {
         }
     }
 
-    /// Takes the signal of this name, or sleeps until it comes. Only the timeout of the first run counts. [`Group::steps`] has
-    /// the outcome.
+    /// Creates a step that takes the signal `name`, or puts the job to sleep until that signal arrives. If the job runs
+    /// several times, only the timeout of the first run counts. Read the outcome with [`Group::steps`].
     pub fn wait(name: impl Into<String>, timeout: Option<Duration>) -> Self {
         Self::new(
             name,
@@ -89,8 +91,9 @@ impl Step {
         )
     }
 
-    /// Lists up to 1,000 children, each made by [`crate::NewJob::to`]. After the last piece, the job sleeps until all have ended.
-    /// Each run must list the same children from position 0, until one gets past the join.
+    /// Creates a step that sends one piece of a join: up to 1,000 child jobs, each made by [`crate::NewJob::to`]. After
+    /// the last piece, the job sleeps until all children have ended. Every run of the job must list the same children
+    /// from position 0, until a run gets past the join.
     pub fn join(name: impl Into<String>, piece: Piece, children: impl IntoIterator<Item = Publish>) -> Self {
         Self::new(name, StepAction::Join(piece)).messages(children)
     }
@@ -113,7 +116,7 @@ impl Step {
         self
     }
 
-    /// Says how long it took to get a [value](Self::value).
+    /// Records how long the handler took to compute the step's [value](Self::value).
     pub fn ran(mut self, time: Duration) -> Self {
         if let StepAction::Value { ran_ms } = &mut self.action {
             *ran_ms = millis(time);
@@ -186,15 +189,17 @@ impl Step {
 }
 
 impl Group {
-    /// Writes a step of the job that has this receipt, and extends its delivery. A missing queue of its jobs is declared. It needs
-    /// log format 5, and a client that [knows steps](crate::Client::as_worker).
+    /// Stores a step of the job that has this receipt, and extends the job's deadline. If the step adds jobs to a
+    /// missing queue, that queue is declared. Needs log format 5, and a client that [knows
+    /// steps](crate::Client::as_worker).
     ///
-    /// After [`Stepped::Sleeping`], send no other answer. End a [`crate::Lease`] before a wait or a join, or else it could take
-    /// the job's next delivery. [`Stepped::Known`] can also stem from an attempt of this call whose reply was lost.
+    /// After [`Stepped::Sleeping`], send no other answer. End a [`crate::Lease`] before a wait or a join, or else the
+    /// lease could take the job's next delivery. [`Stepped::Known`] can also stem from an attempt of this call whose
+    /// reply was lost.
     ///
     /// After [`WorkError::Unknown`], repeat the call. [`WorkError::ReceiptExpired`], [`WorkError::Cancelled`] and
-    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays current. So keep the value,
-    /// and send the step again: when there is room, or without the message that the error names.
+    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays valid. So keep the value,
+    /// and send the step again: when the cluster has space, or without the message that the error names.
     pub async fn step(&self, receipt: &str, step: &Step) -> Result<Stepped, WorkError> {
         let command = step.encode(self.queue_with_steps()?, receipt)?;
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
@@ -239,7 +244,7 @@ impl Group {
             })
     }
 
-    /// One line answers the step and all its messages.
+    /// Turns the node's reply into an outcome. The reply is a single line for the step and all its messages.
     fn judge_step(&self, step: &Step, line: &str) -> Outcome<Result<Stepped, WorkError>> {
         if let Some(JobReply::Step(stepped)) = JobReply::parse(line) {
             return Outcome::Done(Ok(stepped));

@@ -22,7 +22,8 @@ use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, g
 
 /// The pause before an answer that was not stored is sent again.
 const ANSWER_PAUSE: Duration = Duration::from_millis(500);
-/// The delay before a job runs again, if the cluster still had no room for the job's messages after waiting.
+/// The delay before a job runs again, if the cluster still had no space for the job's messages after the worker has
+/// waited.
 const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
 /// Like `NO_ROOM_DELAY`, for a message that exceeds the cluster's size limit. Only an operator can raise that limit.
 const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
@@ -80,7 +81,8 @@ impl Worker {
         let release = || self.until_answered(|| self.group.nack(receipt, None, None));
         let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
             AttemptEnd::Over(answered, result) if answered == *receipt => result,
-            // The lease has taken a new delivery at the last moment.
+            // The answer was for an older receipt, because the job was redelivered to this lease at the last moment.
+            // Release the new delivery.
             AttemptEnd::Over(..) => release().await,
             AttemptEnd::Failed(error) => {
                 if !matches!(error.then, Then::Defer(..)) {
@@ -90,7 +92,7 @@ impl Worker {
                     .await
             }
             AttemptEnd::Cancelled => match release().await {
-                // The deadline has freed the key already.
+                // An expired receipt is fine here: the job's deadline has passed, which has already freed its key.
                 Ok(()) | Err(WorkError::ReceiptExpired(_)) => Err(WorkError::Cancelled),
                 refused => refused,
             },
@@ -102,7 +104,7 @@ impl Worker {
         }
     }
 
-    /// Names a job as a person looks it up: by its id in a queue, and by its offset in another group.
+    /// Returns the name by which a user would look up the job: its id in a queue, and its offset in any other group.
     fn job_name(&self, offset: u64, id: &str) -> String {
         match &*self.group.name {
             QUEUE_GROUP => format!("job {id}"),
@@ -110,7 +112,8 @@ impl Worker {
         }
     }
 
-    /// Returns `None` if the job is still this worker's.
+    /// Checks that the job still belongs to this worker. Returns `None` if it does, and otherwise how the attempt has
+    /// ended.
     async fn check_receipt(&self, lease: &Lease, age: Duration) -> Option<AttemptEnd> {
         tokio::select! {
             biased;
@@ -221,8 +224,8 @@ impl Worker {
         self.group.fail(receipt, &failure).await
     }
 
-    /// Finishes a job. If the cluster has no room for the job's messages, waits and retries, so that the job need not run
-    /// again.
+    /// Finishes a job. If the cluster has no space for the job's messages, waits and retries, so that the job need not
+    /// run again.
     async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> AttemptEnd {
         let mut waits_since = None;
         loop {
@@ -255,7 +258,8 @@ impl Worker {
                     continue;
                 }
                 Some(FinishFailure::NoRoom) => NO_ROOM_DELAY,
-                // The job has come back to this worker meanwhile, and need not run again.
+                // The job was redelivered to this worker meanwhile. Retry with the new receipt instead of running the
+                // job again.
                 _ if lease.receipt() != receipt => continue,
                 _ => return AttemptEnd::Over(receipt, Err(error)),
             };
@@ -265,7 +269,8 @@ impl Worker {
     }
 }
 
-/// A node sends a large text with many control characters only as `data`. A handler must not take it for an empty job.
+/// Fills in an empty `text` from the job's UTF-8 body. A node sends a large text with many control characters only as
+/// `data`, and a handler must not mistake that for an empty job.
 fn with_text(mut job: RecordDetails) -> RecordDetails {
     if job.text.is_empty()
         && let Ok(body) = job.body()

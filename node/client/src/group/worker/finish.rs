@@ -1,6 +1,7 @@
 //! What the worker loop stores with a job's acknowledgement, and which parts it can leave out if they are refused.
 //!
-//! For a queue in log format 5, the node decides about the result. Elsewhere the result is the last message of the finish.
+//! For a queue in log format 5, the node decides whether to keep the result. In all other cases, the result is sent as
+//! the last message of the finish.
 
 use super::{finish_failure::FinishFailure, handler::JobResults};
 use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError};

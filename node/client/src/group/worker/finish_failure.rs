@@ -1,4 +1,5 @@
-//! Decides whose fault it is that a job's results were not stored. Only the job's own fault may cost it an attempt.
+//! Classifies why a job's results were not stored. A failure may cost the job an attempt only if the job itself has
+//! caused that failure.
 
 use wiber_protocol::{
     line::{InputLimits, WorkRefusal},
@@ -10,7 +11,7 @@ use crate::{PublishError, Refusal, group::work::WorkError};
 /// Why a finish has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FinishFailure {
-    /// A topic or a limit is full, or a right is missing. The next job would fare no better.
+    /// A topic is full, a limit is reached, or an access right is missing. The next job would fail in the same way.
     NoRoom,
     /// The disks are full, or no node answers.
     Outage,
@@ -24,7 +25,7 @@ pub(super) enum FinishFailure {
 }
 
 impl FinishFailure {
-    /// Returns `None` if the job is no longer this worker's.
+    /// Classifies `error`. Returns `None` if the job no longer belongs to this worker.
     pub(super) fn of(error: &WorkError) -> Option<Self> {
         Some(match error {
             WorkError::Unavailable(_) | WorkError::Unknown(_) => Self::Outage,

@@ -50,7 +50,8 @@ impl JobError {
         }
     }
 
-    /// Runs the job again after `delay`, at most 30 days, without costing an attempt. This is the answer to a `Retry-After`.
+    /// Runs the job again after `delay`, at most 30 days, without costing an attempt. Use this when a service answers
+    /// with `Retry-After`.
     pub fn defer(delay: Duration) -> Self {
         Self::deferred(delay, DeferScope::Job)
     }
@@ -93,7 +94,8 @@ impl JobError {
 impl<E: std::error::Error> From<E> for JobError {
     fn from(error: E) -> Self {
         let path = std::any::type_name::<E>().split('<').next().unwrap_or_default();
-        // Many types have the name `Error`, and only their paths tell them apart.
+        // Use the type's short name as the kind. If that name is just `Error`, use the full path, because many types
+        // have this name.
         Self::retry(error).kind(
             path.rsplit("::")
                 .next()
@@ -113,7 +115,7 @@ pub struct JobResults {
 }
 
 impl JobResults {
-    /// Sets the value, beside the messages.
+    /// Sets the job's result value, which is stored in addition to the messages.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = value.into();

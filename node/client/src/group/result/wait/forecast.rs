@@ -122,7 +122,7 @@ impl AwaitedResult {
         query.offset = Some(offset);
         let listed = match self.client.group(&self.topic, group).jobs(query).await {
             Ok(mut list) => list.jobs.pop(),
-            // A worker may still create the group.
+            // Keep waiting, because a worker may still create the group.
             Err(WorkError::NoSuchGroup) => {
                 return ResultForecast::Open(format!("{} has no group {group}", self.topic));
             }
@@ -136,7 +136,7 @@ impl AwaitedResult {
             JobState::Done => ResultForecast::Ended(ResultError::Missing),
             JobState::Cancelled => ResultForecast::Ended(ResultError::Cancelled),
             JobState::Lost if job.worker.is_none() => ResultForecast::Ended(ResultError::Lost),
-            // A job that was deleted while it runs can still be finished.
+            // Keep waiting for a lost job too: a job that was deleted while it was running can still be finished.
             JobState::Lost | JobState::Running => ResultForecast::Open("the job is running".to_owned()),
             JobState::Waiting => ResultForecast::Open("the job is waiting for a worker".to_owned()),
             JobState::Retrying => {

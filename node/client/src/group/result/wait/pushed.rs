@@ -8,7 +8,8 @@ use wiber_protocol::{job::JobRecord, job_op::serial_at, jobs::QUEUE_GROUP};
 use super::{AwaitedResult, ResultError};
 use crate::{JobHandle, JobStatus, RecordDetails, WorkError};
 
-/// A handwritten worker may publish its result this long after its acknowledgement.
+/// How long to wait for a result after the job is done. A custom worker may publish its result only after its
+/// acknowledgement.
 const LATE_RESULT_TIME: Duration = Duration::from_millis(250);
 
 impl AwaitedResult {
@@ -18,8 +19,8 @@ impl AwaitedResult {
             .with_serial(self.offset.map(serial_at))
     }
 
-    /// Returns `None` if no node pushes the end: for another group, an older format, an unknown job, or a user who may only read
-    /// the results.
+    /// Waits until a node pushes the job's end. Returns `None` if no node will do so: the group is not the queue's, the
+    /// log format is older, the job is unknown, or the user may only read the results.
     pub(super) async fn pushed_end(&self) -> Option<JobRecord> {
         if self.group.get().is_some_and(|group| group != QUEUE_GROUP) {
             return None;
@@ -56,7 +57,8 @@ impl AwaitedResult {
         }
     }
 
-    /// Returns `None` also if the job has gone, or if the user may not read it.
+    /// Returns the job's last error. Returns `None` if there is none, if the job no longer exists, or if the user may
+    /// not read the job.
     async fn last_error(&self, serial: Option<u64>) -> Option<String> {
         let (job, mut backoff) = (self.job().with_serial(serial), self.client.inner.backoff());
         loop {
