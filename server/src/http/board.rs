@@ -21,7 +21,7 @@ use wiber_protocol::{
 use super::{
     body::JsonBody,
     clients::change_consumer,
-    groups::{Changed, GroupPath},
+    groups::{Changed, GroupPath, group_of_queue, with_queue_errors},
 };
 use crate::{
     openapi::{Routes, Section},
@@ -41,6 +41,13 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .for_publish("GET /api/groups/{topic}/{group}/errors", list_errors)
         .summary("list_errors", "Count errors by kind")
         .details("Of all retrying and dead jobs. The count of a large group is repeated less often.")
+        .section(Section::Queues)
+        .for_publish("GET /api/queues/{queue}/errors", |state, queue, query| {
+            with_queue_errors(list_errors(state, group_of_queue(queue), query))
+        })
+        .summary("list_queue_errors", "Count a queue's errors by kind")
+        .details("Of all retrying and dead jobs. The count of a large queue is repeated less often.")
+        .section(Section::Groups)
         .with_state((gateway, Arc::default()))
         .for_look("GET /api/groups/{topic}/{group}/charts", charts)
         .summary("get_charts", "Get the last hour of a group")

@@ -50,13 +50,25 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 pub(super) type GroupPath = PathOf<(String, String)>;
 
+/// Returns the topic and the group that make up the queue in a path.
+pub(super) fn group_of_queue(PathOf(queue): PathOf<String>) -> GroupPath {
+    PathOf((queue, QUEUE_GROUP.to_owned()))
+}
+
+/// Awaits the handler of a group's route on behalf of a queue's route. A missing group becomes a missing queue.
+pub(super) async fn with_queue_errors<T>(
+    handler: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    handler.await.map_err(ApiError::for_queue)
+}
+
 /// The answer to a successful change of a group.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Changed {
-    topic: String,
+    pub(super) topic: String,
     group: String,
     /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved`, `paused`, `resumed`, `dismissed` or `deleted`.
-    action: &'static str,
+    pub(super) action: &'static str,
     /// After a seek, the next offset that the group delivers. After an answer, the offset of its last record.
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,

@@ -1,4 +1,6 @@
-//! The routes of a worker: it pulls the records of a group, and answers each by its receipt.
+//! The routes with which a consumer pulls the records of a group, and answers each by its receipt.
+
+mod of_queue;
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,7 +44,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .details("After the last attempt, the record becomes a dead letter.")
         .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/defer", defer)
-        .summary("defer", "Put a job off")
+        .summary("defer", "Put a record off")
         .details("The record is delivered again after the delay, and this attempt does not count.")
         .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/extend", extend)
@@ -53,17 +55,18 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("reject", "Reject a record")
         .details("The record becomes a dead letter now.")
         .errors(&[409, 504])
+        .merge(of_queue::routes())
 }
 
 #[derive(JsonSchema)]
 struct Pull {
-    /// Maximum number of records. The default is 1.
+    /// Maximum number of jobs or records. The default is 1.
     #[schemars(with = "Option<u64>", range(min = 1, max = "MAX_PULL_RECORDS"))]
     max: u64,
-    /// How long to wait for the first record. The default is 0.
+    /// How long to wait if none is ready. The default is 0.
     #[schemars(with = "Option<u64>", range(max = "MAX_PULL_WAIT_MS"))]
     wait_ms: u64,
-    /// The name of the worker in the records of a queue's jobs.
+    /// The worker's name, which the attempts of a queue's jobs show.
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
@@ -127,7 +130,7 @@ async fn pull(
 struct Ack {
     /// The receipt that came with the record.
     receipt: Option<String>,
-    /// With `receipt`, the result of a queue's job. It needs log format 5.
+    /// With `receipt`, the result of a queue's job.
     result: Option<String>,
     /// The result in base64, instead of `result`.
     #[schemars(with = "Option<String>")]
@@ -215,14 +218,14 @@ async fn ack(
 #[derive(JsonSchema)]
 struct Nack {
     receipt: String,
-    /// The time until the next attempt. Without it, the group's `backoff_ms` applies.
+    /// The time until the next attempt. Without it, the setting `backoff_ms` applies.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: Option<u64>,
-    /// What went wrong, for people. The record of a queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
+    /// What went wrong, for people. A queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// The join whose children have caused the error. A retry of the job runs again those that have no result.
+    /// The join whose children have caused the error. A retry of the job reruns the children that have no result.
     join: Option<String>,
 }
 
@@ -313,11 +316,11 @@ async fn extend(
 #[derive(JsonSchema)]
 struct Reject {
     receipt: String,
-    /// What went wrong, for people. The record of a queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
+    /// What went wrong, for people. A queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
     error: Option<String>,
     /// The kind of the error, such as the name of its class.
     error_kind: Option<String>,
-    /// The join whose children have caused the error. A retry of the job runs again those that have no result.
+    /// The join whose children have caused the error. A retry of the job reruns the children that have no result.
     join: Option<String>,
 }
 

@@ -1,37 +1,70 @@
-//! The routes that list the lanes of a group, and change the settings of one.
+//! The routes that list the lanes of a queue or a group, and change the settings of one.
 
 use axum::{Json, extract::State};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use wiber_protocol::{
+    jobs::QUEUE_GROUP,
     lanes::{LISTED_LANES, LaneList},
     line::check_key,
     settings::{LaneChanges, LaneConfig, LanePolicy},
 };
 
-use super::{body::JsonBody, groups::GroupPath};
+use super::{
+    body::JsonBody,
+    groups::{GroupPath, group_of_queue, with_queue_errors},
+};
 use crate::{
     openapi::{Routes, Section},
     request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params, settings},
 };
 
+const LIST_DETAILS: &str =
+    "Each lane that has jobs or settings of its own, with its counts and why it waits.";
+const SET_DETAILS: &str =
+    "Changes only the named settings. `null` restores the default. The lane need not have jobs yet.";
+const RESET_DETAILS: &str = "The lane becomes like the others. Its jobs stay.";
+
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Groups)
         .for_publish("GET /api/groups/{topic}/{group}/lanes", list)
         .summary("list_lanes", "List lanes")
-        .details("Each lane that has jobs or settings of its own, with its counts and why it waits.")
+        .details(LIST_DETAILS)
         .for_operate("PUT /api/groups/{topic}/{group}/lanes/{lane}", set)
         .summary("set_lane", "Change a lane")
-        .details(
-            "Changes only the named settings. `null` restores the default. The lane need not have jobs yet.",
-        )
+        .details(SET_DETAILS)
         .errors(&[504, 507])
         .for_operate("DELETE /api/groups/{topic}/{group}/lanes/{lane}", reset)
         .summary("reset_lane", "Reset a lane")
-        .details("The lane becomes like the others. Its jobs stay.")
+        .details(RESET_DETAILS)
+        .errors(&[504, 507])
+        .section(Section::Queues)
+        .for_publish("GET /api/queues/{queue}/lanes", |gateway, queue, query| {
+            with_queue_errors(list(gateway, group_of_queue(queue), query))
+        })
+        .summary("list_queue_lanes", "List a queue's lanes")
+        .details(LIST_DETAILS)
+        .for_operate(
+            "PUT /api/queues/{queue}/lanes/{lane}",
+            |gateway, lane, query, body| with_queue_errors(set(gateway, lane_of_queue(lane), query, body)),
+        )
+        .summary("set_queue_lane", "Change a queue's lane")
+        .details(SET_DETAILS)
+        .errors(&[504, 507])
+        .for_operate(
+            "DELETE /api/queues/{queue}/lanes/{lane}",
+            |gateway, lane, query| with_queue_errors(reset(gateway, lane_of_queue(lane), query)),
+        )
+        .summary("reset_queue_lane", "Reset a queue's lane")
+        .details(RESET_DETAILS)
         .errors(&[504, 507])
 }
 
 type LanePath = PathOf<(String, String, String)>;
+
+/// Adds the queue's group to a path that names a queue and a lane.
+fn lane_of_queue(PathOf((queue, lane)): PathOf<(String, String)>) -> LanePath {
+    PathOf((queue, QUEUE_GROUP.to_owned(), lane))
+}
 
 #[derive(JsonSchema)]
 struct LanesQuery {

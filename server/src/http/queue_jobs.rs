@@ -60,12 +60,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 }
 
 pub(super) fn queue_error(error: WorkError) -> ApiError {
-    match error {
-        WorkError::NoSuchGroup => {
-            ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue")
-        }
-        other => other.into(),
-    }
+    ApiError::from(error).for_queue()
 }
 
 fn no_job() -> ApiError {

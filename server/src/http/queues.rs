@@ -24,8 +24,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_publish("PUT /api/queues/{name}", declare)
         .summary("declare_queue", "Create or change a queue")
         .details(
-            "A queue is a topic with `retention: done`, and its group `workers`. Changes only the named settings; `null` \
-             restores a queue's default. Needs the role `operate`, unless it changes nothing.",
+            "Changes only the named settings; `null` restores a queue's default. Needs the role `operate`, unless it changes \
+             nothing.",
         )
         .errors(&[504, 507])
         .for_look("GET /api/queues", list)
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct Declaration {
-    /// A done job stays in the topic for this long after its end. The default is an hour.
+    /// A done job is kept for this long after its end. The default is an hour.
     #[schemars(range(max = "MAX_KEEP_DONE_MS"))]
     keep_done_ms: Option<u64>,
     #[schemars(flatten, schema_with = "changes_schema")]
@@ -116,7 +116,7 @@ async fn show(
     let queue = gateway.messages.running_client()?.find_queue(&name).await?;
     queue
         .map(|queue| Json(shown(role, queue)))
-        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue"))
+        .ok_or_else(ApiError::no_queue)
 }
 
 #[derive(JsonSchema)]

@@ -83,9 +83,9 @@ impl Section {
             Self::Messages => "Publish, read and follow messages with keys, headers or binary bodies.",
             Self::Topics => "List, configure and delete topics.",
             Self::Queues => {
-                "Add, find, retry and cancel jobs by their ids, and pause a queue. Workers and lanes use the routes of the queue's consumer group, `workers`."
+                "Add, find, retry and cancel jobs by their ids, run them as a worker, and steer a queue."
             }
-            Self::Groups => "Share the records of a topic, or the jobs of a queue, among workers.",
+            Self::Groups => "Share the records of a topic among the members of a group.",
             Self::Sockets => "Follow messages and the cluster as they change.",
             Self::Cluster => "Inspect and control the nodes.",
             Self::Functions => {

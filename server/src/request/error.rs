@@ -45,6 +45,18 @@ impl ApiError {
         self
     }
 
+    pub(crate) fn no_queue() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue")
+    }
+
+    /// Replaces the error for a missing group with the error for a missing queue. Other errors stay as they are.
+    pub(crate) fn for_queue(self) -> Self {
+        match self.code {
+            Some(ErrorCode("no_such_group")) => Self::no_queue(),
+            _ => self,
+        }
+    }
+
     /// Adds a key to the JSON object of the answer.
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.fields.insert(key, value.into());

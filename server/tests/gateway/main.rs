@@ -31,6 +31,7 @@ mod monitoring;
 mod openapi;
 mod processes;
 mod queue_jobs;
+mod queue_workers;
 mod queues;
 mod reach;
 mod recording;

@@ -67,7 +67,7 @@ struct Filter {
     key: Option<String>,
     /// Only the jobs of this lane.
     lane: Option<String>,
-    /// Only the retrying and dead jobs with this kind of error, from `/api/groups/{queue}/workers/errors`.
+    /// Only the retrying and dead jobs with this kind of error, from `/api/queues/{queue}/errors`.
     kind: Option<String>,
     /// Only the jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
     unique: Option<String>,

@@ -11,27 +11,43 @@ use wiber_protocol::{jobs::MAX_LISTED_JOBS, line::check_name};
 use super::{filtered::states, no_job, queue_error, step_writes::Handler};
 use crate::{
     connections::Connection,
-    http::body::JsonBody,
+    http::{body::JsonBody, groups::with_queue_errors},
     openapi::{Routes, Section},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
         .for_publish("GET /api/queues/{queue}/jobs/{id}/steps", steps)
         .summary("list_steps", "List the steps of a job with their values")
-        .listed_under(Section::Queues)
         .for_publish("GET /api/queues/{queue}/jobs/{id}/children/{join}", children)
         .summary("list_children", "List the children of a join with their results")
-        .listed_under(Section::Queues)
+        .for_publish("POST /api/queues/{queue}/steps", |handler, body| {
+            with_queue_errors(own_steps(handler, body))
+        })
+        .summary(
+            "list_running_job_steps",
+            "List the steps of the job that has a receipt",
+        )
+        .errors(&[409])
+        .for_publish("POST /api/queues/{queue}/children", |handler, body| {
+            with_queue_errors(own_children(handler, body))
+        })
+        .summary(
+            "list_running_job_children",
+            "List the children of the job that has a receipt",
+        )
+        .errors(&[409])
         .for_publish("POST /api/groups/{topic}/{group}/steps", own_steps)
         .summary("list_own_steps", "List the steps of the job that has a receipt")
+        .other_way_of("POST /api/queues/{queue}/steps")
         .errors(&[409])
         .for_publish("POST /api/groups/{topic}/{group}/children", own_children)
         .summary(
             "list_own_children",
             "List the children of the job that has a receipt",
         )
+        .other_way_of("POST /api/queues/{queue}/children")
         .errors(&[409])
 }
 

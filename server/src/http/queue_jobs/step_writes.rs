@@ -8,11 +8,11 @@ use axum::{
     http::request::Parts,
 };
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use wiber_api::role::UserRole;
 use wiber_client::{
-    Group, JobHandle, JobProgress, JobSignal, JobStep, Piece, Publish, Step, StepKind, Stepped,
+    Group, JobHandle, JobProgress, JobSignal, JobStep, Piece, Publish, QUEUE_GROUP, Step, StepKind, Stepped,
 };
 use wiber_protocol::{job::MAX_WAIT_MS, line::check_name};
 
@@ -23,37 +23,64 @@ use super::{
 use crate::{
     batch_message::BatchMessage,
     connections::Connection,
-    http::{body::JsonBody, groups::GroupPath, trace_context::TraceContext},
+    http::{
+        body::JsonBody,
+        groups::{GroupPath, with_queue_errors},
+        trace_context::TraceContext,
+    },
     messages::CHANGE_TIMEOUT,
     openapi::{Describe, Operation, Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    Routes::new(Section::Groups)
+    Routes::new(Section::Queues)
+        .for_publish("POST /api/queues/{queue}/step", |handler, body| with_queue_errors(step(handler, body)))
+        .summary("store_job_step", "Store the value of a step")
+        .details("The value, the jobs and the messages are one commit. If the job has this step already, nothing is stored.")
+        .errors(&[409, 504, 507])
+        .for_publish("POST /api/queues/{queue}/wait", |handler, body| with_queue_errors(wait(handler, body)))
+        .summary("wait_for_job_signal", "Take a signal, or put the job to sleep")
+        .details("The request does not wait. A job that sleeps is delivered again when it has its signal or its timeout is over.")
+        .errors(&[409, 504])
+        .for_publish("POST /api/queues/{queue}/join", |handler, body| with_queue_errors(join(handler, body)))
+        .summary("join_job_children", "Add children, and sleep until they have ended")
+        .details("Each run must list the same children in the same order, until one gets past the join. Otherwise the job is dead.")
+        .errors(&[409, 504, 507])
+        .for_publish("POST /api/queues/{queue}/progress", |handler, body| with_queue_errors(progress(handler, body)))
+        .summary("report_job_progress", "Report how far a job has come")
+        .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/step", step)
         .summary("store_step", "Store the value of a step")
-        .details("The value, the jobs and the messages are one commit. If the job has this step already, nothing is stored.")
+        .other_way_of("POST /api/queues/{queue}/step")
         .errors(&[409, 504, 507])
         .for_publish("POST /api/groups/{topic}/{group}/wait", wait)
         .summary("wait_for_signal", "Take a signal, or put the job to sleep")
-        .details("The request does not wait. A job that sleeps is delivered again when it has its signal or its timeout is over.")
+        .other_way_of("POST /api/queues/{queue}/wait")
         .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/join", join)
         .summary("join_children", "Add children, and sleep until they have ended")
-        .details("Each run must list the same children in the same order, until one gets past the join. Otherwise the job is dead.")
+        .other_way_of("POST /api/queues/{queue}/join")
         .errors(&[409, 504, 507])
         .for_publish("POST /api/groups/{topic}/{group}/progress", progress)
         .summary("report_progress", "Report how far a job has come")
+        .other_way_of("POST /api/queues/{queue}/progress")
         .errors(&[409, 504])
         .for_publish("POST /api/queues/{queue}/jobs/{id}/signal", signal)
         .summary("signal_job", "Send a signal to a job")
-        .listed_under(Section::Queues)
         .details("The job keeps a signal that comes before its wait. A repeat with the same data changes nothing.")
         .errors(&[409, 504])
 }
 
-/// The group in a request's path, as the request's user may use it.
+/// The variables of a path that names a queue, or a topic and a group.
+#[derive(Deserialize)]
+struct Address {
+    #[serde(alias = "topic")]
+    queue: String,
+    group: Option<String>,
+}
+
+/// The queue or group in a request's path, with a client that has the rights of the request's role.
 pub(super) struct Handler {
     pub(super) group: Group,
     queue: String,
@@ -65,7 +92,8 @@ impl FromRequestParts<GatewayState> for Handler {
     type Rejection = ApiError;
 
     async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, ApiError> {
-        let PathOf((queue, group)) = GroupPath::from_request_parts(request, gateway).await?;
+        let PathOf(Address { queue, group }) = PathOf::from_request_parts(request, gateway).await?;
+        let group = group.as_deref().unwrap_or(QUEUE_GROUP);
         QueryOf::<NoParams>::from_request_parts(request, gateway).await?;
         let Ok(trace) = TraceContext::from_request_parts(request, gateway).await;
         // The nodes see only the gateway's login, so they would create a queue for any role.
@@ -77,7 +105,7 @@ impl FromRequestParts<GatewayState> for Handler {
             client = client.metered(connection.clone());
         }
         Ok(Self {
-            group: client.group(&queue, &group).deadline(CHANGE_TIMEOUT),
+            group: client.group(&queue, group).deadline(CHANGE_TIMEOUT),
             queue,
             trace,
             only_own: replaces_only_own(gateway, *request.extensions.get().unwrap_or(&UserRole::Publish)),
