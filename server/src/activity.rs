@@ -69,7 +69,7 @@ impl History {
         node.seconds.push_back(second);
     }
 
-    /// Notes that the next report may come from another process.
+    /// Forgets the node's previous counters, because its next report may come from another process.
     pub(crate) fn disconnected(&mut self, node: usize) {
         self.0.entry(node).and_modify(|node| node.previous = None);
     }

@@ -1,4 +1,4 @@
-//! The counters of the port for applications' users, which the metrics and the dashboard show.
+//! The counters of the app port, to which an application's end users connect. The metrics and the dashboard show them.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 

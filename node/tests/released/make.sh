@@ -140,7 +140,7 @@ make_groups() {
   leave jobs
   ask "GROUP jobs deleted --delete" "OK group_deleted jobs deleted"
 
-  # As many topics as there can be: three are `jobs` and the dead letters.
+  # Create topics up to the limit of 10,000. Three exist already: `jobs` and the dead-letter topics.
   for i in $(seq 9997); do echo "PUB t-$i --id $i $i"; done >&3 &
   for i in $(seq 9997); do read -r <&3; done
   ask "PUB one-too-many x" "ERR too_many_topics 10000"

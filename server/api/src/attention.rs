@@ -47,7 +47,7 @@ pub struct AttentionItem {
     pub text: String,
     /// The path of the page with the details.
     pub path: String,
-    /// For a group, the names under which its harms can be dismissed.
+    /// For an item about a consumer group, the names of its problems. These names are used to dismiss the problems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harms: Vec<String>,
 }
@@ -62,13 +62,14 @@ impl AttentionItem {
     }
 }
 
-/// The ids of the jobs that harms refer to, by queue and offset. Reports contain no job ids, because every role may read
-/// reports. So a caller with the right to see ids looks them up separately. If an id is empty or missing, the text says "a
-/// job".
+/// The ids of the jobs that a group's problems (harms) refer to, by queue and offset. Reports contain no job ids,
+/// because every role may read reports. So a caller with the right to see ids looks them up separately. If an id is
+/// empty or missing, the text says "a job".
 pub type JobIds = BTreeMap<(String, u64), String>;
 
 impl Attention {
-    /// Returns the full topics and the harmed groups. Both reports must be unfiltered and sorted worst first.
+    /// Lists the topics that are full and the groups that have problems. Both reports must be unfiltered and sorted
+    /// worst first.
     pub fn of(topics: &Overview, groups: &GroupList, ids: &JobIds) -> Self {
         let rows = topics.families.iter().flat_map(|family| &family.rows);
         let full: Vec<_> = rows
@@ -146,7 +147,7 @@ pub fn jobs(count: u64) -> String {
     counted(count, "job", "jobs")
 }
 
-/// Names all harms of a group. Empty if it has none.
+/// Describes all problems (harms) of a group. Empty if the group has none.
 pub fn harms(group: &str, progress: &Progress) -> String {
     harms_with_ids(group, progress, &|_| None)
 }
@@ -176,7 +177,8 @@ pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
     }
 }
 
-/// Describes a harm. For a queue, the text mentions neither offsets nor dead letters. `id` is the id of the [`named_job`].
+/// Describes one problem (harm) of a group. For a queue, the text mentions neither offsets nor dead letters. `id` is
+/// the id of the [`named_job`].
 pub fn clause(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
     let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
     let job = match (named_job(harm, of), id) {
@@ -218,7 +220,7 @@ pub fn clause(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> Strin
 pub fn obstacle(group: &str, why: LaneWait) -> String {
     match why {
         _ if group != QUEUE_GROUP => why.text().to_owned(),
-        // A lane counts its sleeping and retrying jobs together.
+        // Name both causes, because a lane counts its sleeping and retrying jobs together.
         LaneWait::Backoff => "the end of a sleep or a backoff".to_owned(),
         _ => why.text().replace("group", "queue"),
     }

@@ -1,4 +1,5 @@
-//! The documents of a group's board: its errors by kind, its last hour, and the result of an action on many jobs.
+//! The API documents behind a consumer group's dashboard page: its errors by kind, its last hour, and the result of an
+//! action on many jobs.
 
 use serde::{Deserialize, Serialize};
 pub use wiber_protocol::error_kinds::{cause, cause_line, kind, pieces};
@@ -11,7 +12,7 @@ pub struct Errors {
     pub kinds: Vec<ErrorKind>,
     /// The number of examined jobs, including jobs whose kind of error is too rare to be listed.
     pub counted: u64,
-    /// False while the first count goes on.
+    /// False while the gateway is still counting the errors for the first time.
     pub is_complete: bool,
 }
 
@@ -51,7 +52,7 @@ pub struct Handled {
     pub count: u64,
     /// If more jobs may match, the value of `after` for the next request.
     pub next_after: Option<u64>,
-    /// Whether the group has no room for further redriven jobs now.
+    /// Whether the group is at its limit of redriven jobs, and accepts no more for now.
     pub is_full: bool,
     /// The dead letters that a redrive has left out, because they come from a deleted topic of the same name.
     #[serde(default)]

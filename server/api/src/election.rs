@@ -1,8 +1,8 @@
-//! The steps of one election, as `GET /api/trace/election` tells them.
+//! The steps of one election, as `GET /api/trace/election` returns them.
 
 use serde::{Deserialize, Serialize};
 
-/// What the trace tells about elections.
+/// The elections that the nodes' trace events have recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ElectionTrace {
@@ -29,9 +29,9 @@ pub struct ElectionStory {
     pub result: ElectionResult,
     /// One sentence: who won and why.
     pub headline: String,
-    /// When a node first acted. Until then, the nodes waited for their leader.
+    /// The time at which a node first acted. Until then, the nodes waited for their leader.
     pub silence_us: i64,
-    /// When the election was over. Later steps tell what followed.
+    /// The time at which the election ended. Later steps describe what followed.
     pub took_us: i64,
     pub steps: Vec<ElectionStep>,
 }

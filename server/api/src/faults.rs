@@ -8,7 +8,7 @@ pub const TOPIC: &str = "fault-studio";
 pub const PUBLISH_INTERVAL_MS: u64 = 500;
 /// The number of publishes after a scenario's faults are healed, for comparison.
 pub const PUBLISHES_AFTER_HEALING: usize = 4;
-/// The bounds of a scenario. A scenario beyond them is refused.
+/// The maximum duration of a scenario. A scenario that exceeds this or one of the following limits is refused.
 pub const MAX_SECONDS: u64 = 60;
 pub const MAX_FAULTS: usize = 256;
 pub const MAX_TEXT_CHARS: usize = 1_000;

@@ -103,7 +103,7 @@ pub struct SceneFindings {
 /// The windows of the subscribers in the scene `reordering`. 0 stands for a subscription in the order of the log.
 pub const WINDOWS_MS: [u64; 7] = [0, 50, 100, 200, 400, 600, 1_000];
 
-/// Readings that stand side by side.
+/// A row of observed values, which the page shows side by side.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReadingRow {

@@ -8,7 +8,7 @@ use wiber_protocol::job::JobRecord;
 const TEXT_BYTES: usize = 128 << 10;
 const BINARY_BYTES: usize = 512;
 
-/// How a job stands.
+/// A short summary of a job's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobOutline {
@@ -24,7 +24,7 @@ pub struct JobOutline {
 pub struct JobTexts {
     /// The job with its complete errors, but without its data, result and steps.
     pub job: JobRecord,
-    /// `null` once the data has gone.
+    /// `null` once the job's data has been deleted.
     pub data: Option<Content>,
     pub result: Option<Content>,
 }
@@ -56,7 +56,7 @@ impl Content {
         self.text.as_ref().map_or(self.binary.len(), String::len) as u64
     }
 
-    /// Returns the text, unless it is cut.
+    /// Returns the text, or `None` if it is truncated or the content is binary.
     pub fn whole_text(&self) -> Option<&str> {
         self.text
             .as_deref()
@@ -73,7 +73,7 @@ pub struct ListedChildren {
     pub next: Option<u64>,
 }
 
-/// One child. If its record has gone, `queue` is empty and `job` has only the state.
+/// One child job. If its record has been deleted, `queue` is empty and `job` has only the state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ListedChild {

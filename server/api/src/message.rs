@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the trace tells about one message.
+/// The recorded trace of one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageTrace {

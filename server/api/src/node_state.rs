@@ -47,7 +47,8 @@ pub enum NodeState {
     Learner,
     /// The node runs, but it does not belong to the cluster's membership.
     NotMember,
-    /// The node is a member and takes part in nothing, for example because its log contradicts that of a majority.
+    /// The node is a member but has stopped taking part in the cluster, for example because its log contradicts that of
+    /// a majority.
     OutOfService,
     /// The process was started but has not read its log yet.
     Starting,
@@ -145,8 +146,8 @@ pub struct ClusterSummary {
     pub nodes: Vec<String>,
     /// The number of voters. Before a cluster has formed, the number of nodes on the page.
     pub voters: usize,
-    /// Names of the voters that run and take part, even if they are cut off. A deposed leader helps no majority, so it is
-    /// not among them.
+    /// Names of the voters that run and take part, even if they are cut off. Excludes a deposed leader, because it does
+    /// not count towards a majority.
     pub alive: Vec<String>,
     /// Names of the other voters.
     pub lost: Vec<String>,
@@ -159,7 +160,7 @@ pub struct ClusterSummary {
     pub leader: Option<String>,
     /// The leader's term. Without a leader, the highest term that a live member reports.
     pub term: u64,
-    /// The facts behind `verdict`, for forecasts.
+    /// The facts from which `verdict` is computed. They are also used to predict the effect of further failures.
     pub quorum: Quorum,
     pub verdict: Verdict,
 }
@@ -225,7 +226,8 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     };
     let (mut statuses, mut down) = (Vec::new(), Vec::new());
     for node in nodes {
-        // If a process has a member's name but another data folder, the real member cannot be running.
+        // Count such a process as down. If it has a member's name but another data folder, the real member cannot be
+        // running.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
         if node.frozen || node.repair.is_some() || takes_no_part || !node.runs() {
             down.push(node.id.as_str());

@@ -49,7 +49,7 @@ pub struct Preview {
     pub bytes: u64,
     /// Whether the body is not UTF-8, or contains control characters that texts do not have.
     pub binary: bool,
-    /// Whether the record is a tombstone.
+    /// Whether the record is a tombstone, which deletes the value of its key.
     pub ends_key: bool,
     /// Whether a NATS client has deleted the key of a bucket with this record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -143,7 +143,7 @@ impl Needle {
     fn find_in_json<'a>(&self, text: &'a str) -> (Cow<'a, str>, Option<Range<usize>>) {
         let found = self.find(text);
         if found.is_none() && text.contains('\\') {
-            // A string may contain JSON itself, and the needle may have escapes of its own.
+            // Unescape repeatedly, because a string may itself contain JSON. Unescape the needle, too.
             let (mut plain, plain_needle) = (text.to_owned(), Self::new(&unescaped(&self.0)));
             for _ in 0..MAX_NESTING {
                 let is_nested = plain.contains("\\\"");

@@ -83,7 +83,7 @@ pub struct Mark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MarkKind {
-    /// The recorder was full and dropped this stretch, which ends at the first frame.
+    /// The recorder was full and dropped this period, which ends at the first frame.
     Shortened,
     /// A part of the trace events is missing.
     Thinned,
@@ -138,7 +138,7 @@ impl Recording {
         (self.times_ms().partition_point(|time| *time <= at_ms)).saturating_sub(1)
     }
 
-    /// Returns the events that matter, in order. A frame has at most one.
+    /// Returns the important events, such as elections and faults, in order. A frame has at most one.
     pub fn moments(&self) -> &[Moment] {
         &self.head.moments
     }

@@ -47,7 +47,7 @@ pub struct Slowdowns {
     pub at_ms: i64,
     /// Whether the node could not confirm that it is current.
     pub stale: bool,
-    /// Whether queues may be missing, because the cluster has no room for more figures.
+    /// Whether queues may be missing, because the cluster has reached its limit for job statistics.
     pub full: bool,
     /// The number of names that have become slow.
     pub slower_count: u64,
@@ -64,7 +64,7 @@ pub struct RunningTime {
     pub queue: String,
     /// The jobs' name. `null` for the jobs without a name, and if `others` is true.
     pub name: Option<String>,
-    /// Whether this sums up the names that have no figures of their own.
+    /// Whether this entry sums up all job names that have no statistics of their own.
     pub others: bool,
     /// The mean of the attempts since the running time last changed.
     pub mean_ms: u64,
@@ -111,7 +111,8 @@ impl RunningTime {
     pub fn of(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
         let periods = levels::periods(name, now_ms);
         let levels = levels::divide(&periods);
-        // A spike on top of a slowdown does not hide the slowdown.
+        // Also search without the newest rising levels, so that a spike on top of a slowdown does not hide the
+        // slowdown.
         let rises = levels
             .windows(2)
             .rev()
@@ -225,7 +226,7 @@ impl Rise {
         let part_ms = |of: Period, share: f64| (real(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
         let (fast, slow) = (before.last, after[0].first);
         Self {
-            // An attempt is counted at its end.
+            // Also subtract the running time, because an attempt is counted when it ends.
             earliest_ms: fast.end_ms + part_ms(slow, 1.0 - slow_share(slow) - doubt(slow))
                 - part_ms(fast, slow_share(fast) + doubt(fast))
                 - (DEPLOY_LEAD_MS + slow_ms) as i64,

@@ -1,4 +1,4 @@
-//! Sorting with little code in the wasm file.
+//! A sort function that keeps the wasm file small.
 //!
 //! The compiler generates the standard library's sort again for each element type and each key, with about 4 KB each.
 //! Here all callers share one copy, which sorts positions.

@@ -96,7 +96,8 @@ pub struct NodeView {
     /// The damage that the node repairs at its start. Until it is done, the node is not `live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair: Option<String>,
-    /// Whether the node was not expected to run when the gateway started: it had never run, or is for trying things.
+    /// Whether the node was not expected to run when the gateway started: it had never run, or its cluster is only for
+    /// trying Wiber out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub began_idle: bool,
 }
@@ -146,7 +147,7 @@ impl NodeView {
     }
 }
 
-/// A node that runs this long without a commit has failed to form a cluster.
+/// A node that runs this long without committing an entry has failed to form a cluster.
 const FIRST_START_MS: u64 = 10_000;
 
 /// Returns whether the cluster has never started, or is starting for the first time. Neither case is an outage.
@@ -161,8 +162,8 @@ pub fn is_unstarted(nodes: &[NodeView]) -> bool {
     })
 }
 
-/// Returns a node's recent round trip to a peer. Followers exchange nothing but clock probes, so the round trips of their
-/// own requests are old.
+/// Returns a node's recent round-trip time to a peer. Two followers exchange only clock probes, so the round-trip time
+/// of their Raft requests would be outdated.
 pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
     let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
     (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)

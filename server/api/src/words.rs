@@ -283,7 +283,7 @@ pub fn time_of_day(at_ms: i64, offset_min: i32) -> String {
     )
 }
 
-/// Returns the rule that a name, an id or a header breaks, without the protocol's words before it.
+/// Returns the text of a protocol error about an invalid name, id or header, without the protocol's error prefix.
 pub fn broken_rule(error: wiber_protocol::line::LineError) -> String {
     let text = error.to_string();
     text.trim_start_matches("ERR usage: ").to_owned()

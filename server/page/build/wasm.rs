@@ -108,7 +108,8 @@ fn add_target() -> anyhow::Result<()> {
     run(Command::new("rustup").args(["target", "add", TARGET]))
 }
 
-/// Returns the target folder for the second `cargo`. It needs its own, because the first one has locked its folder.
+/// Returns the target folder for the nested `cargo` that builds the wasm. It needs its own folder, because the outer
+/// `cargo` has locked the usual one.
 ///
 /// The folder is `target/page`, so that all profiles and the wasm tests share it.
 fn target_dir(out_dir: &Path) -> PathBuf {
@@ -137,7 +138,8 @@ fn compile(workspace: &Path, target_dir: &Path) -> anyhow::Result<PathBuf> {
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         .env("CARGO_ENCODED_RUSTFLAGS", flags)
-        // The path of a wrapper would change the page's hash. `cargo clippy` sets one, too.
+        // Use no rustc wrapper, because its path would change the page's hash. `cargo clippy`, for example, sets a
+        // wrapper.
         .env("RUSTC_WORKSPACE_WRAPPER", "");
     // These variables describe the gateway's build, and would mislead the page's dependencies.
     let misleads = |name: &str| name.starts_with("CARGO_CFG_") || name.starts_with("LEPTOS_");

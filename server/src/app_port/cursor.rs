@@ -1,4 +1,5 @@
-//! Turns the events of a topic's shared reader into frames. It stops at anything that would make the client's position wrong.
+//! Turns the events of a topic's shared reader into frames for one subscription. A cursor stops at any event that would
+//! invalidate the client's position.
 
 use std::{
     pin::Pin,
@@ -22,7 +23,8 @@ use super::{
 };
 use crate::feeds::{Encoding, Event};
 
-/// A paused recovery waits this much longer, so that it writes several records at once.
+/// When the rate limit pauses a recovery, the pause is extended by this time, so that several records are then written
+/// at once.
 const PAUSE_STEP: Duration = Duration::from_millis(5);
 
 /// Why a cursor delivers nothing more.

@@ -20,7 +20,8 @@ use super::refusal::Refusal;
 const MIN_SECRET_BYTES: usize = 32;
 /// How far the signer's clock may be ahead when it sets `nbf`.
 const LEEWAY_S: u64 = 10;
-/// The beginnings of JSON web keys, of SSH keys, and of public keys in bare base64. None of them is secret.
+/// Prefixes that show that a line is a public key and so must not be used as an HMAC secret: JSON web keys, SSH keys,
+/// and public keys in bare base64.
 const NO_SECRETS: [&str; 8] = [
     "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
 ];
@@ -81,7 +82,7 @@ impl Keys {
     }
 }
 
-/// Parses the file. An error never quotes a line.
+/// Parses the key file. Error messages never quote a line, because it may be a secret.
 fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
     let mut keys = Vec::new();
     let mut lines = (1..)

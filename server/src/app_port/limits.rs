@@ -21,8 +21,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 /// For each allowed read, a user gets this many stored records of up to 1 KiB.
 const RECORDS_PER_READ: u32 = 100;
-/// Each request that a rate limit refuses costs this many extra units of input. So a flooding client gets about as many
-/// refusals as answers.
+/// The extra cost, against the input limit, of each request that a rate limit refuses. This slows a flooding client
+/// down, so that it gets about as many refusals as answers.
 const REFUSAL_UNITS: u32 = 16;
 /// A frame may be this many bytes larger than a message, because an SDK sends all its subscriptions in one frame.
 const COMMANDS_BYTES: usize = 256 << 10;
@@ -167,7 +167,7 @@ impl Account {
             ..
         } = self.limits;
         let (per_s, unit_bytes) = match pace {
-            // A command and its frame count as one each.
+            // A command and its frame each count as one unit of input.
             WaitingRateLimit::Input => (
                 messages_per_s.saturating_add(reads_per_s).saturating_mul(4),
                 (size_bytes / 16).max(4 << 10),

@@ -52,7 +52,8 @@ impl Mailbox {
         }
     }
 
-    /// Adds a reply of the socket's own session. It needs no bound, because the next command waits for an empty mailbox.
+    /// Queues a reply of the socket's own session. Replies need no size limit, because the next command runs only when
+    /// the mailbox is empty.
     pub(super) fn reply(&self, reply: &Reply) {
         let frame = self.codec.encode(reply);
         let (charge, mut contents) = (self.connection.charge(frame.len()), self.contents.lock());
@@ -77,7 +78,7 @@ impl Mailbox {
         contents.wake();
     }
 
-    /// Makes the socket close. The first reason counts.
+    /// Makes the socket close. If this is called more than once, the first reason is kept.
     pub(super) fn close(&self, reason: Refusal) {
         let mut contents = self.contents.lock();
         contents.closed.get_or_insert(reason);

@@ -1,4 +1,4 @@
-//! What all sockets of the port share.
+//! The state that all sockets of the app port share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use wiber_net::pending::Pending;
 
 use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
 
-/// A topic that has become a queue is closed to users within this time.
+/// The interval of the check for topics that have become queues. Users lose access to such a topic within this time.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Port {
@@ -28,7 +28,8 @@ impl Port {
         }
     }
 
-    /// Does the regular work. Never returns.
+    /// Periodically forgets disconnected users, and ends subscriptions to topics that have become queues. Never
+    /// returns.
     pub(super) async fn keep_up(self: Arc<Self>) {
         loop {
             sleep(REVIEW_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Decides whether a client's saved position still names the same records.
+//! Decides whether a client's saved position (epoch and offset) still refers to the same records.
 
 use std::{fmt, sync::Arc};
 

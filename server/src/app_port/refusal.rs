@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use crate::app_figures::Cause;
 
-/// The codes from this one on close the socket. An SDK connects again after a code below 3500.
+/// Codes from this value on close the socket. An SDK reconnects if the close code is below 3500.
 const FIRST_CLOSE_CODE: u16 = 3000;
 
 /// An error in the answer to a command, or the reason to close a socket.
@@ -127,7 +127,7 @@ impl Refusal {
         matches!(self.code, 100 | 111)
     }
 
-    /// Keeps the socket open, because only the token of one subscription is wrong.
+    /// Converts the refusal so that the socket stays open, because only the token of one subscription is wrong.
     pub(super) fn for_subscription(mut self) -> Self {
         if self.closes() {
             self.code = Self::DENIED.code;

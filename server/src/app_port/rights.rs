@@ -89,7 +89,7 @@ fn matches_wildcard(pattern: &str, channel: &str) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Rights {
     pub has_conversations: bool,
-    /// The first item that names a channel decides, as in Centrifugo.
+    /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
     pub caps: Vec<Cap>,
     /// The channels in the claim `channels`, which grants only the right to subscribe.
     pub claimed: Vec<String>,
@@ -126,7 +126,7 @@ fn is_open_to_users(channel: &str) -> bool {
     check_topic(channel).is_ok()
         && Pattern::new(channel).is_ok_and(|pattern| pattern.is_literal())
         && !OWN_PREFIXES.iter().any(|prefix| channel.starts_with(prefix))
-        // A node would take such a name for an option.
+        // Refuse names that start with `--`, because a node would parse them as options.
         && !channel.starts_with("--")
         && channel != wiber_api::faults::TOPIC
 }

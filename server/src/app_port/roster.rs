@@ -52,14 +52,14 @@ pub(super) struct Roster {
     last_id: AtomicU64,
 }
 
-/// Counts as one of a user's sockets until it is dropped.
+/// A guard that counts towards a user's socket limit until it is dropped.
 pub(super) struct RegisteredSocket {
     roster: Arc<Roster>,
     pub account: Arc<Account>,
     id: u64,
 }
 
-/// Counts as one of a user's subscriptions until it is dropped.
+/// A guard that counts towards a user's subscription limit until it is dropped.
 pub(super) struct Listener {
     roster: Arc<Roster>,
     account: Arc<Account>,
@@ -79,7 +79,7 @@ impl Roster {
         }
     }
 
-    /// Counts a socket of `user`, or refuses it.
+    /// Registers a socket of `user`, or refuses it if the user has too many.
     pub(super) fn seat(self: &Arc<Self>, user: &str) -> Result<RegisteredSocket, Refusal> {
         let mut accounts = self.accounts.lock();
         let account = accounts
@@ -99,7 +99,8 @@ impl Roster {
         })
     }
 
-    /// Counts a subscription of `user`, or refuses it. It gets events from [`Listener::start`] on.
+    /// Registers a subscription of `user`, or refuses it if the user has too many. The subscription gets events once
+    /// [`Listener::start`] is called.
     pub(super) fn listener(
         self: &Arc<Self>,
         user: &User,

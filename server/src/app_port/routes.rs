@@ -1,4 +1,5 @@
-//! The two routes of the port. They read no cookie, origin or address, so a page of any site gains nothing without a token.
+//! The two routes of the app port. They ignore cookies, origin and address, and rely only on tokens. So a page of
+//! another site gains no access.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -84,7 +85,8 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, STRANGER_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count(Cause::Connections))?;
-    // From here on, `eviction` limits this unauthenticated socket, whatever its address.
+    // Tell the HTTP layer that the upgrade is complete. From here on, only `eviction` limits this unauthenticated
+    // socket, whatever its address.
     upgraded.0.cancel();
     Ok(answer)
 }

@@ -71,7 +71,8 @@ impl Session {
                 .map_err(Refusal::for_connection),
             (Some((user, seat)), request) => self.serve(user, seat, id, request).await,
             (None, _) if self.state.lock().verified.is_some() => Err(Refusal::OUT_OF_TURN),
-            // Some SDKs subscribe before `connect` is answered. Closing would keep them from fetching a new token.
+            // Answer with an error and keep the socket open. Some SDKs subscribe before `connect` is answered, and
+            // closing the socket would keep them from fetching a new token.
             (None, _) => Err(Refusal::EXPIRED_TOKEN),
         };
         match done {

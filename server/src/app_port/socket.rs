@@ -39,9 +39,9 @@ pub(super) struct UserSocket {
     /// Completes when a socket without a valid token must be closed.
     eviction: Option<BoxFuture<'static, Refusal>>,
     free_inputs: u8,
-    /// The rest of the newest frame.
+    /// The commands of the newest frame that have not been run yet.
     commands: Bytes,
-    /// A command, or the pause of a user who sends too fast.
+    /// The task in progress: a command, or a pause for a user who sends too fast.
     running: Option<AbortOnDropHandle<()>>,
     ping_at: Instant,
     /// When the gateway sent a ping, if it has received nothing from the client since then.
@@ -125,7 +125,7 @@ impl UserSocket {
         self.session.mailbox.check_open()?;
         let command = self.session.mailbox.codec.take(&mut self.commands)?;
         if self.commands.is_empty() {
-            // Even an empty slice would keep the whole frame in memory.
+            // Release the frame, because even an empty slice of it would keep the whole frame in memory.
             self.commands = Bytes::new();
         }
         match (command.id, command.into_request()) {
@@ -136,7 +136,7 @@ impl UserSocket {
         Ok(())
     }
 
-    /// Counts input of this size, and runs its command when the user's pace allows it.
+    /// Charges `bytes` to the user's input limit, and runs the command as soon as that limit allows it.
     fn start(&mut self, bytes: usize, command: Option<(u32, Request)>) {
         let now = Instant::now();
         self.free_inputs = self.free_inputs.saturating_sub(1);
@@ -157,7 +157,8 @@ impl UserSocket {
         }
     }
 
-    /// Ends what has expired, and sends a ping if one is due. Returns the time of the next call.
+    /// Ends the connection or subscriptions whose tokens have expired, and sends a ping if one is due. Returns when to
+    /// call this again.
     fn keep_time(&mut self) -> Result<Instant, Refusal> {
         let (now, valid_ms) = (Instant::now(), self.session.expire()?);
         if now >= self.ping_at {

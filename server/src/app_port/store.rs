@@ -1,4 +1,5 @@
-//! The port's only way to the cluster. **Each method takes the user**, and begins with that user's limits and rights.
+//! The app port's only access to the cluster. **Each method takes the user**, and first checks that user's limits and
+//! rights.
 
 mod headroom;
 mod queue_check;
@@ -37,7 +38,7 @@ const MAX_KNOWN_TOPICS: usize = 20_000;
 /// if their callers have given up. So this limit bounds how many reads of users can delay a read of the backend.
 const STRONG_TURNS: usize = 4;
 const LOCAL_TURNS: usize = 16;
-/// A read that gets no turn in this time is refused, because its SDK would give up before the answer.
+/// A read that gets no concurrency permit within this time is refused, because its SDK would give up before the answer.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
@@ -89,7 +90,7 @@ impl Store {
             })
     }
 
-    /// Returns whether the gateway reaches a majority, without which it admits nobody.
+    /// Returns whether the gateway reaches a majority of the nodes. Without a majority, no user can connect.
     pub(super) async fn is_ready(&self) -> bool {
         // The user's name does not matter here. Concurrent checks share one strong read.
         matches!(
@@ -102,7 +103,7 @@ impl Store {
         self.people.is_removed(admission)
     }
 
-    /// Shows a subscriber as present, if that user may see the others, too.
+    /// Adds a subscriber to the channel's presence list, but only if that user has the right to see the list.
     pub(super) fn join(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
         user.may(Right::Presence, channel)
             .then(|| self.people.join(channel, &user.who))
@@ -143,7 +144,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the cluster's queues, because a topic can become one while users follow it.
+    /// Returns the names of the cluster's queues. Called periodically, because a topic can become a queue while users
+    /// are subscribed to it.
     pub(super) async fn review_queues(&self, has_users: bool) -> Arc<HashSet<String>> {
         *self.plain_topics.lock() = HashSet::new();
         if has_users && let Ok(queues) = self.list_queues().await {
@@ -160,8 +162,8 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // History must not use the cache. It relies on the strong read of the queue check, because without a
-                // majority a topic's extent can be outdated.
+                // Never use the cache for history requests. They rely on the strong read of the queue check, because
+                // without a majority a topic's offset range can be outdated.
                 || right != Right::History && self.is_plain(channel)
                 || !self
                     .queue_check

@@ -12,7 +12,8 @@ use super::{
 
 /// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
-/// How far `iat` may be ahead. A token from the future would outlive the removal of its user.
+/// How far a token's issue time (`iat`) may be in the future. A later time would keep the token valid after its user is
+/// removed.
 const MAX_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value must have been given in milliseconds by mistake, and would never
 /// expire.

@@ -53,7 +53,7 @@ impl User {
         self.rights.read().allow(self.name(), right, channel)
     }
 
-    /// Counts one use, or refuses it.
+    /// Counts one request against a rate limit, or refuses it if the limit is reached.
     pub(super) fn take(&self, rate: Rate) -> Result<(), Refusal> {
         self.account.take(rate, Instant::now())
     }

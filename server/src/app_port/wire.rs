@@ -30,7 +30,7 @@ impl Codec {
     pub(super) fn take(self, frame: &mut Bytes) -> Result<Command, Refusal> {
         let command = match self {
             Self::Protobuf => Command::decode_length_delimited(frame).ok(),
-            // Serde would read an array as a struct, too.
+            // Require a JSON object, because Serde would also accept an array for a struct.
             Self::Json if !frame.trim_ascii_start().starts_with(b"{") => None,
             Self::Json => {
                 let mut commands = serde_json::Deserializer::from_slice(frame).into_iter();

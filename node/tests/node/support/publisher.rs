@@ -81,13 +81,13 @@ impl Drop for Publishers {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // The test has already failed, so a publisher may have, too.
+            // Ignore a publisher's panic, because the test has already failed.
             drop(thread.join());
         }
     }
 }
 
-/// Connects to the node at `at` in the list, which is counted in a circle.
+/// Connects to the node at index `at` of the list. The index wraps around.
 pub(crate) fn connect_to(nodes: &Mutex<Vec<SocketAddr>>, at: usize) -> io::Result<Conn> {
     let nodes = nodes.lock().expect("no panic").clone();
     Conn::connect(nodes[at % nodes.len()])

@@ -1,4 +1,5 @@
-//! A block: a snapshot and the changes after it. Its size bounds the work of a jump.
+//! A block of a recording: a snapshot and the changes after it. A seek decodes one block, so the block size bounds its
+//! cost.
 
 use std::{fmt, sync::Arc};
 
@@ -103,7 +104,7 @@ impl<'de> Visitor<'de> for RowVisitor {
     }
 }
 
-/// What the head of a file says about a frame.
+/// The information about one frame that is stored in the file's head.
 #[derive(Clone, Default)]
 pub(super) struct Summary {
     pub at_ms: i64,

@@ -52,7 +52,8 @@ impl Cursor {
 
 impl Frame {
     fn apply(&mut self, lines: &[Line]) -> Result<(), Refusal> {
-        // Each change moves the whole trace. Moving references is much faster.
+        // Apply the changes to references to the trace events. Each change moves the whole trace, and references are
+        // much faster to move.
         let before = take(&mut self.view.trace);
         let mut trace: VecDeque<_> = before.iter().collect();
         for line in lines {

@@ -18,7 +18,7 @@ use super::{About, Mark, Moment, Refusal, VERSION, limits};
 
 pub(super) const MAGIC: &str = "wiber-recording ";
 
-/// All that a page needs before it shows a frame.
+/// The head of a recording file: the data that a page needs before it can show any frame.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Head {
     pub about: About,
@@ -26,7 +26,7 @@ pub(super) struct Head {
     pub moments: Vec<Moment>,
     pub marks: Vec<Mark>,
     pub blocks: Vec<BlockEntry>,
-    /// The number of frames in the first block that lie before the saved stretch.
+    /// The number of frames in the first block that lie before the saved period.
     pub skipped: usize,
 }
 
@@ -58,7 +58,7 @@ impl Head {
     }
 }
 
-/// A file in parts. It shares the blocks with its recorder.
+/// A recording file that is not yet joined into bytes. It shares its compressed blocks with the recorder.
 pub struct Saved {
     pub head: Vec<u8>,
     pub blocks: Vec<Arc<[u8]>>,

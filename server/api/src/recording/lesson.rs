@@ -1,4 +1,5 @@
-//! What a lesson adds to a recording. One file holds one run: the intact one or the broken one.
+//! The narration that turns a recording into a lesson about one rule. One file holds one run: either with the rule
+//! intact, or with the rule broken.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,7 @@ pub struct Lesson {
     pub rule: String,
     /// A sentence that says how the nodes of this run break the rule. `None` in an intact run.
     pub broken: Option<String>,
-    /// At least one caption, in the order of their frames. The last one tells the ending.
+    /// At least one caption, in the order of their frames. The last caption describes the outcome.
     pub captions: Vec<Caption>,
 }
 
@@ -20,7 +21,7 @@ pub struct Caption {
     pub sentence: String,
     /// All requests of the client until this step.
     pub told: Vec<Told>,
-    /// Whether this step shows the harm of the broken rule.
+    /// Whether this step shows the damage that breaking the rule causes.
     pub harm: bool,
     /// The client's messages in each node's log, in the order of the nodes.
     pub logs: Vec<NodeMessages>,
@@ -48,7 +49,7 @@ pub struct HeldMessage {
     pub skipped: bool,
 }
 
-/// A request of the client, and what the client was told.
+/// A request of the client, and the answer that the client received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     pub request: String,

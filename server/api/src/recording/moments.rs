@@ -8,10 +8,10 @@ use crate::{
     view::{ClusterEvent, ClusterView},
 };
 
-/// A longer text is cut, so that the head of a file stays small.
+/// Maximum length of a moment's text. Longer texts are truncated, so that the head of a file stays small.
 const TEXT_BYTES: usize = 240;
 
-/// An event that matters.
+/// An important event in a recording, to which the player can jump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
     /// The first frame that shows the event.
@@ -101,7 +101,7 @@ impl Outline {
     }
 
     fn fault_change(&self, before: &Self) -> Option<Fault> {
-        // The offset of a drifting clock changes all the time.
+        // Treat all clock faults of one node as equal, because the offset of a drifting clock changes all the time.
         let is_same = |one: &Fault, other: &Fault| {
             one == other || ([one.kind, other.kind] == [FaultKind::Clock; 2] && one.node == other.node)
         };

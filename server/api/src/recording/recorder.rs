@@ -22,7 +22,7 @@ use crate::{
 /// After this many trace events in one window, only election and fault events are kept. Each `Moment` starts a new window.
 const WINDOW_EVENTS: usize = 2_000;
 const WINDOW_MS: i64 = 5_000;
-/// A longer time between two frames is a gap.
+/// If two frames are further apart than this, the recording marks a gap between them.
 const GAP_MS: i64 = 3 * HEARTBEAT_MS.cast_signed();
 
 /// Records the last ten minutes of a feed.
@@ -66,7 +66,7 @@ impl Recorder {
         self.ring.frame_count() - 1
     }
 
-    /// Sets the checks from the next frame on.
+    /// Sets the results of the invariant checks, which are recorded from the next frame on.
     pub fn set_checks(&mut self, checks: InvariantsReport) {
         self.has_new_checks |= self.checks.as_ref() != Some(&checks);
         self.checks = Some(checks);
@@ -154,7 +154,7 @@ impl Recorder {
         self.view.trace = line.trace.into();
     }
 
-    /// Returns whether it dropped any event.
+    /// Thins out the trace events of a frame. Returns whether any event was dropped.
     fn thin(&mut self, trace: &mut Vec<TraceEvent>, at_ms: i64) -> bool {
         if !(0..WINDOW_MS).contains(&(at_ms - self.window_from_ms)) {
             (self.window_from_ms, self.window_events) = (at_ms, 0);
@@ -167,7 +167,8 @@ impl Recorder {
         trace.len() < count
     }
 
-    /// Empties each tail that the view already has, and returns the names of those nodes.
+    /// Empties each node's log tail in `change` if the view already has the same tail. Returns the names of those
+    /// nodes.
     fn drop_same_tails(&self, change: &mut Change) -> Vec<String> {
         let drop_same = |node: &mut NodeView| {
             let (old, new) = (self.view.node(&node.id)?.status.as_ref()?, node.status.as_mut()?);

@@ -19,7 +19,7 @@ use crate::{
     view::{ClusterView, LiveFrame, MAX_CLUSTER_EVENTS, NodeView, ProcessState, TRACE_EVENTS},
 };
 
-/// Maximum length of any other list.
+/// Maximum length of a list that has no limit of its own.
 const ITEMS: usize = 256;
 const TEXT_BYTES: usize = 8_192;
 
@@ -68,7 +68,7 @@ pub(super) fn check_head(head: &Head) -> Result<(), Refusal> {
     )
 }
 
-/// Bounds the work of applying `line` to `before`.
+/// Checks the sizes and values in `line`, so that applying it to `before` takes bounded work.
 pub(super) fn check_line(line: &Line, before: &ClusterView) -> Result<(), Refusal> {
     let (seq, nodes, removed, inner_events) = match &line.feed.frame {
         LiveFrame::Snapshot { view } => (view.seq, &view.nodes, 0, view.trace.len()),
@@ -90,7 +90,8 @@ pub(super) fn check_line(line: &Line, before: &ClusterView) -> Result<(), Refusa
     )
 }
 
-/// Bounds the lanes of the timeline. A trace also names nodes that were removed.
+/// Limits the number of nodes in the trace, because each gets a lane in the timeline. The limit is above `NODES`,
+/// because a trace also names removed nodes.
 pub(super) fn check_lanes(lines: &[Line]) -> Result<(), Refusal> {
     let mut nodes = Vec::new();
     for event in lines.iter().flat_map(|line| &line.trace) {

@@ -19,7 +19,7 @@ const MIN_STANDARD_ERRORS: f64 = 4.0;
 /// A few attempts can be alike by chance, so the standard deviation counts as at least this share of the mean.
 const MIN_DEVIATION: f64 = 0.3;
 
-/// Some attempts that have ended.
+/// The running-time statistics of a set of finished attempts.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sample {
     pub(super) ran: Durations,
@@ -63,7 +63,7 @@ impl Sum for Sample {
     }
 }
 
-/// A bucket in which an attempt has ended.
+/// A time bucket in which at least one attempt has ended.
 #[derive(Clone, Copy)]
 pub(super) struct Period {
     pub(super) start_ms: i64,

@@ -1,4 +1,4 @@
-//! Made-up days of jobs, and what is said about them. Times are seconds before now.
+//! Tests the detection of slowdowns on synthetic days of jobs. Times are seconds before now.
 
 use wiber_protocol::job::{Bucket, Durations, FIGURE_SERIES, QueueFigures};
 
@@ -7,7 +7,7 @@ use super::*;
 const HOUR: i64 = 3_600;
 const DAY: i64 = 23 * HOUR;
 
-/// From this time on, jobs take so many milliseconds. Those that take 1 ms fail.
+/// `(start time, running time in milliseconds)` of the jobs from that time on. Jobs that take 1 ms fail.
 type Phase = (i64, u32);
 /// Turns a uniform random number into a factor for one job's time.
 type Noise = fn(f64) -> f64;
@@ -15,7 +15,7 @@ type Noise = fn(f64) -> f64;
 const STEADY: Noise = |chance| 0.8 + 0.4 * chance;
 const EXPONENTIAL: Noise = |chance| -chance.ln();
 
-/// Each seed has another position within the buckets.
+/// Returns the current time for a seed. Each seed puts it at a different position within the time buckets.
 fn now_ms(seed: u32) -> i64 {
     1_800_000_000_000 + i64::from(seed) * 97_300
 }
@@ -48,7 +48,7 @@ fn day(seed: u32, every_s: usize, phases: &[Phase], noise: Noise) -> NameFigures
     name
 }
 
-/// Each deploy has its time as its version.
+/// Analyses the running time of `name`, with deploys at the given times. Each deploy's version is its time as text.
 fn judged(seed: u32, name: &NameFigures, deploys: &[i64]) -> RunningTime {
     let marks = deploys.iter().map(|ago| {
         let mut mark = VersionMark::default();

@@ -48,7 +48,7 @@ impl Session {
                     subs.insert(subscribe.channel, subscribed);
                 }
                 Err(refusal) if refusal.is_temporary() => return Err(refusal),
-                // The answer leaves this channel out.
+                // Only count the refusal. The connection succeeds, and the answer omits this channel.
                 Err(refusal) => self.port.count(&refusal),
             }
         }
@@ -77,7 +77,8 @@ impl Session {
         token: &str,
     ) -> Result<Refreshed, Refusal> {
         let claims = match Claims::verify(&self.port.keys, token, None, now_ms()) {
-            // After an error in the answer, an SDK would not connect again.
+            // Close the socket instead of answering with an error, because an SDK does not reconnect after an error
+            // answer.
             Err(refusal) if refusal == Refusal::EXPIRED_TOKEN => return Err(Refusal::EXPIRED),
             claims => claims?,
         };

@@ -61,7 +61,8 @@ impl Session {
                 }
             }
             if bytes >= BATCH_BYTES {
-                // The next batch begins with the next subscription, so a long recovery starves no other one.
+                // Start the next batch with the next subscription, so that a long recovery does not starve the other
+                // subscriptions.
                 state.subscriptions.rotate_left(place + 1);
                 break;
             }
@@ -97,7 +98,8 @@ impl Session {
                         Pushed::Subscribe(position),
                     )))
                 }
-                // The client connects again, and gets the reason then.
+                // Report any other outcome as a loss. The client then reconnects, and gets the real reason at that
+                // time.
                 _ => Err(Stop::Loss),
             }),
         }

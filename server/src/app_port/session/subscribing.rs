@@ -21,9 +21,9 @@ use crate::{
     people::PresenceGuard,
 };
 
-/// With this bit of `flag`, a client wants an error instead of a subscription that has not recovered.
+/// The bit of `flag` with which a client asks for an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
-/// How long a [lapsed](Source::Lapsed) subscription waits for its client.
+/// How long a [lapsed](Source::Lapsed) subscription waits for its client to subscribe again.
 const LAPSE_MS: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Opener {
 }
 
 pub(super) enum Source {
-    /// The user's own channel, whose news come through the mailbox.
+    /// The user's personal channel. Its notifications arrive through the mailbox.
     Personal,
     Topic(Box<Cursor>),
     /// The gateway is fetching the new epoch, because a topic from the claim `channels` has received its first record.
@@ -122,8 +122,8 @@ impl Session {
         opener: Opener,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
-            // In a channel from the claim `channels`, the JavaScript SDK treats a Protobuf publication without an offset as
-            // having offset 0.
+            // Send no typing or join events on a channel from the claim `channels`. There, the JavaScript SDK treats a
+            // Protobuf publication without an offset as having offset 0.
             Opener::Claim => WantedEvents::News,
             Opener::Client if !asked.join_leave => WantedEvents::Typing,
             Opener::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
@@ -145,8 +145,8 @@ impl Session {
                 positioned: true,
                 recovered: following.is_recovered,
                 epoch: following.epoch.to_string(),
-                // The SDK saves this offset at once. If this were the topic's end, a disconnect would lose the records that
-                // are not delivered yet.
+                // Report the offset at which delivery starts, because the SDK saves it at once. If it saved the topic's
+                // end, a disconnect would lose the records that are not delivered yet.
                 offset: following.offset,
                 data: format!(r#"{{"start":{},"end":{}}}"#, following.start, following.end).into(),
                 ..subscribed

@@ -74,7 +74,7 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    /// Counts a message, or refuses it.
+    /// Subtracts a message from the capacity that users may use, or refuses the message if it does not fit.
     pub(super) fn take(
         &mut self,
         room: FreeCapacity,

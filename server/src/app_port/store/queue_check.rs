@@ -9,7 +9,7 @@ const MAX_TOGETHER: usize = 512;
 
 type Question = (String, oneshot::Sender<Result<bool, ReadError>>);
 
-/// Dropping this ends its task.
+/// A handle to the task that checks whether topics are queues. Dropping the handle ends the task.
 pub(super) struct QueueCheck(mpsc::Sender<Question>);
 
 impl QueueCheck {

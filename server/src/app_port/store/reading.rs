@@ -23,7 +23,7 @@ use crate::{
 const PAGE_RECORDS: u64 = 300;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// A topic's records after `offset`.
+/// A subscription's source of a topic's records after `offset`.
 pub(crate) struct Following {
     pub reader: Reader,
     pub epoch: Epoch,
@@ -35,7 +35,7 @@ pub(crate) struct Following {
     pub is_recovered: bool,
 }
 
-/// Where a page of history lies.
+/// The position at which a page of history starts.
 #[derive(Clone, Copy)]
 pub(crate) enum Start {
     Oldest,
@@ -74,7 +74,7 @@ impl Store {
         let newest = Read::new(channel, ReadFrom::Last);
         let mut extent = self.extent(channel).await?;
         if saved.is_some() && recovered(&extent).is_none() {
-            // Only a majority may say that records are lost. A single node may just be behind.
+            // Confirm with a strong read before reporting lost records, because a single node may just be behind.
             self.read(user, newest.clone().limit(0), Consistency::Strong)
                 .await?;
             extent = self.extent(channel).await?;
@@ -82,7 +82,8 @@ impl Store {
         let offset = recovered(&extent).unwrap_or(extent.high_watermark);
         let mut end = offset;
         if offset < extent.high_watermark {
-            // The record at the high watermark may have expired, and the client would wait for it.
+            // Look up the newest record that still exists. The record at the high watermark may have expired, and the
+            // client would then wait for it forever.
             let page = self.read(user, newest.limit(1), Consistency::Local).await?;
             end = match page.records.last() {
                 _ if page.high_watermark < extent.high_watermark => extent.high_watermark,
@@ -156,7 +157,7 @@ impl Store {
         let is_visible =
             |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
         let mut page = self.list(user, after, limit).await?;
-        // `next_after` reveals the topic of the last row. So extend the page until the user may see its last row.
+        // Extend the page until the user may see its last row, because `next_after` reveals that row's topic.
         while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
             page.conversations.retain(is_visible);
             let mut next = self
@@ -264,7 +265,7 @@ pub(crate) fn size_of_body(record: &RecordLine) -> usize {
     record.data.as_ref().unwrap_or(&record.text).len()
 }
 
-/// Counts records of these sizes, and waits until the user may have them.
+/// Charges records of these sizes to the user's rate limit, and waits until the limit allows them.
 pub(super) async fn pace(user: &User, sizes: Vec<usize>) {
     let now = Instant::now();
     if let Some(until) = sizes

@@ -80,7 +80,7 @@ impl Store {
         Ok(published)
     }
 
-    /// Moves the user's read marker forward, and returns where it stands.
+    /// Moves the user's read marker forward, and returns its resulting offset.
     pub(crate) async fn mark_read(&self, user: &User, channel: &str, offset: u64) -> Result<u64, Refusal> {
         self.authorize(user, Rate::Reads, Right::Subscribe, channel)
             .await?;
@@ -98,7 +98,7 @@ impl Store {
         if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
             return Ok(extent.epoch.origin.is_some());
         }
-        // An empty topic and a deleted topic have the same extent.
+        // Ask for the topic itself, because an empty topic and a deleted topic have the same offset range.
         let _turn = self.turn(Consistency::Strong).await?;
         let found = Box::pin(self.client.topic(topic)).await;
         Ok(found.map_err(|error| self.unread(&error))?.is_some())
