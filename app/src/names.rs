@@ -1,4 +1,4 @@
-//! Answers "slow since when?" for each name of job: in words for all queues, and in charts for one queue.
+//! Shows which job names have slowed down and since when: in words for all queues, and in charts for one queue.
 
 mod charts;
 pub mod slowest;
@@ -33,7 +33,8 @@ use crate::{
 
 /// The number of job names that are drawn until the user asks for more.
 const FIRST_NAMES: usize = 6;
-/// About two seconds, in which the rest of the page has loaded.
+/// The number of animation frames (about two seconds) for which the section is kept in view while the rest of the page
+/// loads.
 const SETTLING_FRAMES: u32 = 120;
 
 #[derive(Clone, Default, PartialEq)]
@@ -57,7 +58,7 @@ fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) 
     };
     let mut names: Vec<(&NameFigures, _)> = of.names.iter().map(judged).collect();
     sort_by_key(&mut names, |(name, time)| {
-        // The logarithm keeps similar names from changing places all the time.
+        // Sort by the logarithm of the working time, so that job names with similar times do not keep swapping places.
         let work = Span::DAY.total(name).ran.sum_ms.checked_ilog2();
         (
             name.name.as_deref() != Some(wanted),
@@ -120,7 +121,8 @@ fn notes(loaded: Loaded<Figures>) -> String {
     texts::caveat(loaded.error.get(), stale, is_empty, is_empty && full)
 }
 
-/// The router looks for the target of a link to `#names` before the figures have arrived.
+/// Scrolls to `#names` once the figures are drawn. The router looks for the link's target too early, before the figures
+/// have arrived.
 fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     let (is_drawn, hash) = (memo(move || !keys.read().is_empty()), use_location().hash);
     Effect::new(move |_| {
@@ -130,7 +132,7 @@ fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     });
 }
 
-/// Scrolls to the section, and again whenever a list above it arrives and moves it from `top`.
+/// Scrolls to the section, and scrolls again whenever a list above it loads and moves the section away from `top`.
 fn keep_in_view(top: Option<i32>, frames: u32) {
     request_animation_frame(move || {
         if let Some(section) = document().get_element_by_id("names").filter(|_| frames > 0) {

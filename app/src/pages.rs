@@ -79,7 +79,8 @@ pub fn worker(name: &str) -> String {
     prefixed(&format!("/workers?name={}", encoded(name)))
 }
 
-/// Returns the decoded parts of a page's path behind the prefix. The router's own parameters are decoded twice.
+/// Returns the decoded segments of a page's path after the prefix. Use this instead of the router's parameters, which
+/// are decoded twice.
 pub fn segments(path: &str) -> Vec<String> {
     let parts = path.strip_prefix(&prefixed("/")).unwrap_or(path).split('/');
     let decoded = parts.filter(|part| !part.is_empty()).map(|part| {
@@ -90,7 +91,7 @@ pub fn segments(path: &str) -> Vec<String> {
     decoded.collect()
 }
 
-/// The way of one message from publish to delivery.
+/// The page that follows one message from publish to delivery.
 pub fn message(topic: &str, offset: u64) -> String {
     prefixed(&format!(
         "/timeline/message?topic={}&offset={offset}",

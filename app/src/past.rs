@@ -12,7 +12,8 @@ use crate::{pages, prefix::prefixed};
 pub struct Past {
     /// The start of a query that names this recording. It is empty or ends with `&`.
     pub query: StoredValue<String>,
-    /// Whether the nodes kept the rules of Raft. Otherwise, the page must not promise what follows from those rules.
+    /// Whether the recorded nodes followed the rules of Raft. If they did not, the page must not claim Raft's
+    /// guarantees.
     pub is_intact: bool,
     /// Renders what a lesson adds to the row of the named node.
     pub row_note: Option<Callback<String, AnyView>>,

@@ -40,7 +40,7 @@ pub fn StaticPlayer() -> impl IntoView {
     provide_meta_context();
     provide_context(Live::from_view(ClusterView::default()));
     leptos::server_fn::client::set_server_url(".");
-    // The router leaves links outside its base to the browser.
+    // Use the current path as the router's base, so that the browser handles all links outside it.
     let base = location_pathname().unwrap_or_default();
     view! {
         <Router base>
@@ -56,7 +56,7 @@ pub fn StaticPlayer() -> impl IntoView {
     .into_any()
 }
 
-/// `default` is the source if the URL names none.
+/// Renders the player. `default` is the source of the recording if the URL names none.
 fn player(default: Source) -> AnyView {
     let (query, live) = (use_query_map(), use_live());
     let source = memo(move || Source::parse(&|name| query.read().get(name)).unwrap_or(default));

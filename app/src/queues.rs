@@ -45,7 +45,8 @@ const COLUMNS: Columns = &[
 ];
 /// With more queues than this, the page offers a filter.
 const FEW_QUEUES: u64 = 20;
-/// A longer list pushes the other sections out of the window, so links lead to them.
+/// With more queues than this, the list pushes the other sections out of the window, so the page adds links to those
+/// sections.
 const SHORT_LIST: usize = 8;
 
 fn state(queue: &QueueRow) -> Markup {

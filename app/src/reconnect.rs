@@ -129,7 +129,7 @@ pub fn texts(
 
     Box::pin(futures_util::stream::unfold(socket, |mut socket| async move {
         loop {
-            // The block starts its timer only if no frame waits.
+            // Create the timer inside an async block, so that it starts only if no frame is ready.
             let silence = std::pin::pin!(async {
                 gloo_timers::future::TimeoutFuture::new(SILENCE_MS).await;
             });

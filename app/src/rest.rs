@@ -105,7 +105,7 @@ fn successful((status, body): &Answer) -> Result<&str, ApiError> {
 
 #[cfg(feature = "hydrate")]
 async fn request(method: &str, path: &str, headers: &[(String, String)], body: Option<Body>) -> Answer {
-    /// Longer than any timeout of the gateway's requests to the cluster.
+    /// The request timeout. It is longer than any timeout of the gateway's requests to the cluster.
     const TIMEOUT_MS: u32 = 60_000;
     let attempt = async {
         let builder = gloo_net::http::RequestBuilder::new(&crate::prefix::prefixed(path))
@@ -126,7 +126,7 @@ async fn request(method: &str, path: &str, headers: &[(String, String)], body: O
     attempt.await.unwrap_or_default()
 }
 
-/// The server runs no event handlers and no effects.
+/// A stub for the server, which runs no event handlers and no effects, and so sends no requests.
 #[cfg(not(feature = "hydrate"))]
 fn request(_: &str, _: &str, _: &[(String, String)], _: Option<Body>) -> impl Future<Output = Answer> {
     std::future::pending()

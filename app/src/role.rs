@@ -11,7 +11,8 @@ pub struct IsPlayground(pub bool);
 
 /// Passes the [`UserRole`] and [`IsPlayground`] contexts from the server to the browser. A user who needs no token has no role.
 pub fn share_role() {
-    // A function pointer lets this call share its wasm code with the one in `share_prefix`.
+    // Use a function pointer instead of a closure, so that this call and the call in `share_prefix` compile to the same
+    // wasm code.
     let name: fn() -> String = || use_context().map_or("", UserRole::name).to_owned();
     if let Some(role) = UserRole::from_name(&SharedValue::new_str(name).into_inner()) {
         provide_context(role);

@@ -1,6 +1,7 @@
 //! The search for jobs in all queues: its field, and the page `/jobs?find=`.
 //!
-//! The gateway searches in steps. The page asks for the next step by itself, until it has a screenful or the user stops it.
+//! The gateway searches in steps. The page requests the next step automatically, until it has a screenful of results or
+//! the user stops the search.
 
 mod findings;
 
@@ -30,7 +31,7 @@ use crate::{
 
 /// The search pauses each time it has found this many more jobs.
 const PAGE_JOBS: usize = 50;
-/// At this many jobs, the page asks for a more exact text.
+/// Once this many jobs are found, the page asks the user for a more specific search text.
 const MAX_JOBS: usize = 200;
 
 #[component]
@@ -38,10 +39,11 @@ pub fn SearchField() -> impl IntoView {
     field(memo(String::new), None)
 }
 
-/// `repeats` counts how often the user has asked for the `sought` text again.
+/// Renders the search field. `repeats` counts how often the user has repeated the search for the `sought` text.
 fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
     let (input, follow) = (NodeRef::<leptos::html::Input>::new(), follower());
-    // The element keeps the text, so that hydration does not wipe what was typed before it.
+    // Set the input's value only when the search text changes, so that hydration does not wipe what the user has
+    // already typed.
     Effect::watch(
         move || sought.get(),
         move |text, _, _| input.get_untracked().map(|input| input.set_value(text)),
@@ -111,7 +113,7 @@ impl Search {
             );
             is_asking.set(true);
             leptos::task::spawn_local(async move {
-                // The user may leave the page before the answer arrives.
+                // Use `try_set`, because the user may leave the page before the answer arrives.
                 match rest::get(&path).await {
                     Ok(step) => drop(later.try_set(Some(add(found, step)))),
                     Err(error) => drop(search.error.try_set(Some(error))),
@@ -122,7 +124,7 @@ impl Search {
         search
     }
 
-    /// Returns how much was found so far, if there are more jobs to look at.
+    /// Returns the amount found so far, or `None` if no jobs are left to search.
     fn unfinished(self) -> Option<usize> {
         self.found
             .read()
@@ -135,7 +137,8 @@ impl Search {
         self.error.read().is_none() && self.unfinished().is_some_and(|count| count < self.wanted.get())
     }
 
-    /// One button stops, continues and repeats the search, so that it keeps the focus.
+    /// Renders the button that stops, continues or repeats the search. It is a single button, so that it keeps the
+    /// focus.
     fn control(self, repeats: RwSignal<u32>) -> AnyView {
         let has_expired = move || self.error.get().is_some_and(|error| error.status == Some(410));
         let resumable = move || {
@@ -255,7 +258,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
 #[component]
 pub fn SearchPage() -> impl IntoView {
     let (location, repeats) = (use_location(), RwSignal::new(0));
-    // The URL changes before the next page replaces this one.
+    // Keep the old text when leaving the page, because the URL changes before the next page replaces this one.
     let sought = Memo::new(move |old: Option<&String>| match old {
         Some(old) if pages::segments(&location.pathname.read()) != ["jobs"] => old.clone(),
         _ => parameter(&location.search.read(), "find").trim().to_owned(),

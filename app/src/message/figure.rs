@@ -8,9 +8,9 @@ use wiber_api::{
 use super::ink::{Point, SvgBuilder, TimeScale};
 use crate::markup::{Markup, markup};
 
-/// The height of the clients' lane, in pixels from the top.
+/// The y position of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
-/// The axis leaves out a step that ends later than this multiple of the publisher's waiting time.
+/// A step is left off the axis if it ends later than this multiple of the time that the publisher waited.
 const MAX_STRETCH: i64 = 4;
 /// The least distance between two numbers on the same side of a lane, in percent.
 const NUMBER_GAP: f64 = 2.0;
@@ -145,7 +145,7 @@ impl Figure<'_> {
             Step::Flushed if span.waited => "I have it",
             _ => return None,
         };
-        // The label stands in the middle between the first two lanes that the arrow crosses.
+        // Centre the label between the first two lanes that the arrow crosses.
         let share = self.lane_gap / 2.0 / (to.1 - from.1).abs();
         let at = (
             from.0 + (to.0 - from.0) * share,
@@ -155,7 +155,7 @@ impl Figure<'_> {
         Some(())
     }
 
-    /// Draws the arrow between a node and a client. Clients record nothing, so the arrow is upright.
+    /// Draws the arrow between a node and a client. The arrow is vertical, because clients record no times.
     fn client(&mut self, span: &MessageSpan) -> Option<()> {
         let node = self.point(&span.node, span.end_us?)?;
         let client = (node.0, CLIENTS_Y);
@@ -188,7 +188,8 @@ impl Figure<'_> {
             _ => ("hollow", dot()),
         };
         self.ink.shape(&format!("{fill} {colour}"), (x, y), &shape);
-        // A number takes the side of the lane with more room, so that numbers stay apart on a narrow page, too.
+        // Put the step's number on the side of the lane with more space, so that numbers do not overlap on a narrow
+        // page.
         let room = |at: Point| {
             let beside = self.numbers.iter().filter(|other| (other.1 - at.1).abs() < 1.0);
             beside

@@ -11,7 +11,7 @@ use crate::{pages::in_place, past::event_link, prefix::prefixed, reactive::deriv
 /// The address and the text of a link.
 pub(crate) type Link = Option<(String, String)>;
 
-/// Renders a link that keeps its element, and so the focus, when its target changes.
+/// Renders a link whose element stays in place when its target changes, so that the link keeps the focus.
 pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
     let href = derived(move || target.get().map(|(href, _)| href));
     let text = derived(move || target.get().unwrap_or_default().1);
@@ -19,7 +19,7 @@ pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
         .into_any()
 }
 
-/// Returns the link to a moment of the timeline, or to its present.
+/// Returns the link to the timeline at the time `at_us`, or to the live timeline.
 pub(crate) fn timeline(at_us: Option<i64>) -> (String, String) {
     let href = at_us.map_or_else(|| prefixed("/timeline"), |us| event_link(us / 1_000));
     (href, "On the timeline".to_owned())

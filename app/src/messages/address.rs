@@ -43,8 +43,8 @@ impl Address {
         prefixed(&format!("/messages?{}", pairs.join("&")))
     }
 
-    /// Returns the link that toggles the second messenger. The link closes it, or opens it for the first person's
-    /// conversation partner.
+    /// Returns the link that toggles the second messenger. If that messenger is open, the link closes it. Otherwise the
+    /// link opens it for the first person's conversation partner.
     pub(super) fn with_other_seating(&self) -> String {
         let mut other = self.clone();
         other.0.retain(|(name, _)| !name.ends_with('2'));
@@ -55,11 +55,11 @@ impl Address {
     }
 }
 
-/// One person's part of the address.
+/// One person's parameters in the page's URL.
 #[derive(Clone, Copy)]
 pub(super) struct Side {
     pub address: Memo<Address>,
-    /// 0 or 1.
+    /// Which of the two messengers this is: 0 or 1.
     pub number: usize,
 }
 

@@ -8,7 +8,7 @@ use crate::rest;
 #[derive(Clone, Copy)]
 pub(super) struct Feed {
     pub page: RwSignal<Option<ConversationPage>>,
-    /// Why the page is missing or may be out of date. Otherwise empty.
+    /// The reason why the list of conversations is missing or may be out of date. Empty if the list is current.
     pub trouble: RwSignal<String>,
 }
 

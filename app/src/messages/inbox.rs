@@ -116,7 +116,7 @@ fn row(side: Side, feed: Feed, topic: String) -> AnyView {
                 aria-current=current
                 data-noscroll
                 on:click=move |event| {
-                    // A click without a pointer comes from the keyboard.
+                    // If the keyboard caused the click (`detail` is 0), move the focus to the message box.
                     if event.detail() == 0 {
                         focus_soon(side, "textarea");
                     }

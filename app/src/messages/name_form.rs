@@ -21,7 +21,7 @@ pub(super) fn name_form(
         event.prevent_default();
         let href = side.with(&[(parameter, Some(name.read().trim()))]).href();
         name.set(String::new());
-        // Such a link loads the page anew, and then its fragment moves the focus.
+        // A link with a `rel` attribute reloads the page, so add a fragment that moves the focus to the message box.
         let fragment = relation(&href).map(|_| format!("#say-{}", side.number));
         follow(&(href + &fragment.unwrap_or_default()));
         focus_soon(

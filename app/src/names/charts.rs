@@ -71,7 +71,8 @@ impl Span {
         (0..FIGURE_SERIES[self.0].1).rev().map(bucket).collect()
     }
 
-    /// The newest bucket is still filling, and has no rate until half of its time has passed.
+    /// Returns a bucket's rate. The newest bucket is still filling, so it has no rate until half of its time has
+    /// passed.
     fn rate(self, bucket: &Bucket, count: u64, per_ms: f64, now_ms: i64) -> Option<f64> {
         let passed_ms = self.step_ms().min(now_ms - bucket.at_ms);
         (passed_ms * 2 >= self.step_ms()).then(|| real(count) * per_ms / real(passed_ms))
@@ -82,7 +83,8 @@ impl Span {
         100.0 * real(at_ms - start_ms) / real(self.step_ms()) / real(FIGURE_SERIES[self.0].1)
     }
 
-    /// Draws round times of day, and the deploys. Where labels would overlap, the deploy at `blamed_ms` wins, or else the newer one.
+    /// Draws marks for round times of day and for the deploys. If two labels would overlap, keeps the label of the
+    /// deploy at `blamed_ms`, or else the newer label.
     fn landmarks(self, start_ms: i64, marks: &[VersionMark], blamed_ms: Option<i64>, clock: Clock) -> Markup {
         let mut all = Markup::default();
         let tick_ms = [180_000, 900_000, 21_600_000][self.0];

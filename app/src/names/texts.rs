@@ -44,7 +44,7 @@ pub(super) fn nameless(others: bool) -> &'static str {
     }
 }
 
-/// Returns the words that follow the name of a slow job, and nothing for other jobs.
+/// Returns the text that follows a job's name if the job has slowed down, and an empty string otherwise.
 pub(super) fn finding(of: &RunningTime, clock: Clock) -> String {
     let Some(slowdown) = &of.slowdown else {
         return String::new();

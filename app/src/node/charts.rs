@@ -1,4 +1,4 @@
-//! Draws the activity of the nodes  as markup: small multiples of durations, and sparklines of rates.
+//! Draws the activity of the nodes as markup: one small chart of durations for each node, and sparklines of rates.
 
 use std::{fmt::Write as _, ops::RangeInclusive};
 
@@ -12,7 +12,8 @@ use wiber_api::{
 use super::in_ms;
 use crate::markup::{Markup, markup};
 
-/// An idle node does not report in every second. A sparkline bridges this many seconds without a value.
+/// A sparkline continues across up to this many seconds without a value, because an idle node does not report every
+/// second.
 const BRIDGED_SECONDS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub(super) enum Measure {
     Publish,
 }
 
-/// What a node's panel takes from the live view.
+/// The data from the live view that one node's chart panel shows.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Panel {
     id: String,

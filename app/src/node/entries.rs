@@ -1,4 +1,4 @@
-//! Writes the rows of log entries and segments  as markup.
+//! Renders the rows of log entries and segments as markup.
 
 use wiber_api::{
     log_match::Entries,
@@ -61,7 +61,7 @@ pub(super) fn extent(log: &LogPage, index: Option<u64>) -> String {
     }
 }
 
-/// `doomed` has the node's entries that the leader will replace.
+/// Renders the row of one log entry. `doomed` holds the node's entries that the leader will replace.
 pub(super) fn entry_row(
     id: &str,
     log: &LogPage,

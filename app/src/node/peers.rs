@@ -62,7 +62,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
     };
     let round_trip_ms = round_trip_ms(status, peer).filter(|_| class != "alarm");
     let cells = [
-        // The peers of a deposed leader follow another log.
+        // Show no lag if this node is a deposed leader, because its peers now follow the new leader's log.
         peer.match_index
             .filter(|_| !is_deposed)
             .map(|index| grouped(status.last_log_index.saturating_sub(index))),

@@ -214,7 +214,8 @@ fn disk(
     ))
 }
 
-/// Uses the round trips of the clock probes, because followers send each other nothing else.
+/// Detects a slow network. Uses the round trips of the clock probes, because followers send each other no other
+/// messages.
 fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let fastest = |from: &NodeStatus| {
         let peers = from.clock.peers.iter().filter(|peer| peer.id != status.id);
@@ -232,7 +233,8 @@ fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     (own >= SLOW_ROUND_TRIP_MS.max(SLOW_FACTOR * others)).then(|| ("its network is slow".into(), why))
 }
 
-/// Takes both positions from the leader's report, so that they belong to one moment.
+/// Detects that the node lags behind the leader. Takes both log positions from the leader's report, so that they are
+/// from the same moment.
 fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let leader = statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
     let own = leader.peers.iter().find(|peer| peer.raft_id == status.raft_id)?;

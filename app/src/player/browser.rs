@@ -84,13 +84,13 @@ fn chosen_file(picker: NodeRef<Input>, problem: RwSignal<String>) -> RwSignal<Op
             }
         }
     });
-    // The effect keeps the listener alive.
+    // The effect returns the listener, which keeps the listener alive.
     Effect::new(move |_| {
         let input = picker.get()?;
         let target = input.clone();
         let listener = Closure::<dyn Fn()>::new(move || {
             if let Some(chosen) = input.files().and_then(|files| files.get(0)) {
-                // Otherwise, choosing the same file again would cause no event.
+                // Clear the input, so that choosing the same file again causes another event.
                 input.set_value("");
                 spawn_local(async move { _ = take.try_run(files::read(chosen).await) });
             }

@@ -35,7 +35,7 @@ fn rows() -> Markup {
     lessons.chain([failover]).collect()
 }
 
-/// `open` is the button that opens a file.
+/// Renders the list of lessons. `open` is the button that opens a file.
 pub(super) fn catalog(open: AnyView) -> AnyView {
     view! {
         <div class="lede">

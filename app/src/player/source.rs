@@ -1,4 +1,4 @@
-//! Where a recording comes from, and how a URL says so. Pure.
+//! The sources of a recording, and their form in the URL. Pure functions.
 
 use wiber_api::recording::EXTENSION;
 

@@ -51,7 +51,7 @@ impl<T: Send + Sync> Loaded<T> {
         self.reloads.try_update(|count| *count += 1);
     }
 
-    /// Returns whether a request is on its way. A reload would drop its answer.
+    /// Returns whether a request is in flight. A reload would discard the answer to that request.
     pub fn is_loading(self) -> bool {
         self.requests.read_value().is_running
     }
@@ -86,7 +86,7 @@ pub fn load<T: DeserializeOwned + Send + Sync>(
     }
 }
 
-/// Takes a changed answer, and whether it is the first one for its path.
+/// A callback that receives each changed answer, and whether the answer is the first for its path.
 type OnAnswer = Box<dyn Fn(Option<&Answer>, bool) + Send + Sync>;
 
 #[derive(Default)]
@@ -94,11 +94,12 @@ struct Requests {
     /// The number of the newest request. Answers to older ones are ignored.
     newest: u32,
     is_running: bool,
-    /// The path and the answer that were taken last.
+    /// The most recently accepted path and its answer.
     taken: (String, Option<Answer>),
 }
 
-/// The part of [`load`] that is compiled only once. Returns the signal that causes a reload, and the state of the requests.
+/// The non-generic part of [`load`], which is compiled only once. Returns the signal that triggers a reload, and the
+/// state of the requests.
 fn keep_loaded(
     refresh: Refresh,
     path: Memo<String>,
@@ -128,7 +129,7 @@ fn keep_loaded(
             } else {
                 Some(request("GET", &path, &[], None).await)
             };
-            // The component may be gone by now.
+            // Ignore the answer if the component is gone, or if a newer request has started.
             let Some(mut requests) = requests
                 .try_write_value()
                 .filter(|requests| requests.newest == number)

@@ -1,7 +1,7 @@
 //! The REST answers that the server renders a page from. The browser hydrates the page from the same answers.
 //!
-//! Rendering never waits. It notes the paths that it lacks; the gateway then fetches them and renders again
-//! (`server/src/http/page_data.rs`).
+//! Rendering never waits for an answer. It records the paths whose answers are missing; the gateway then fetches them
+//! and renders the page again (`server/src/http/page_data.rs`).
 
 use leptos::prelude::*;
 

@@ -37,7 +37,8 @@ fn job(of: &ScheduleDetails, run: &ScheduleRun) -> Option<String> {
     run.state.map(|_| pages::job(&of.topic, id, run.serial))
 }
 
-/// Before log format 5, a schedule has no list of runs.
+/// Returns the newest run. Before log format 5 a schedule has no list of runs, so the run is then built from its
+/// `last_*` fields.
 fn newest(of: &ScheduleDetails) -> Option<ScheduleRun> {
     of.runs.first().cloned().or_else(|| {
         let mut run = ScheduleRun::new(of.last_run_ms?, of.last_outcome?);
@@ -62,7 +63,7 @@ pub(super) fn marks(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Marku
     marks.collect()
 }
 
-/// Tells the newest run in words.
+/// Describes the newest run in words.
 pub(super) fn last(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Markup {
     let Some(run) = newest(of) else {
         return markup!("<em>never</em>");

@@ -1,4 +1,4 @@
-//! Gathers the steps of a search, and says what it has found and how far it has looked.
+//! Merges the steps of a search, and describes what the search has found and how far it has got.
 
 use wiber_api::{
     bidi::isolated,

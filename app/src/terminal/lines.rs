@@ -7,7 +7,7 @@ use crate::markup::Markup;
 
 /// Maximum number of lines that are drawn in one animation frame. The others wait for the next one.
 const FRAME_LINES: usize = 600;
-/// After a reconnect, this many of the newest lines show where the terminal has to continue.
+/// After a reconnect, the terminal looks for this many of its newest lines in the new data, to find where to continue.
 const ANCHOR_LINES: usize = 3;
 
 /// The newest lines of a log, oldest first.
@@ -18,7 +18,7 @@ pub struct Lines {
     search: String,
     /// Each line, and whether it matches the search.
     kept: VecDeque<(String, bool)>,
-    /// The number of lines at the start of `kept` that earlier frames have dealt with.
+    /// The number of lines at the start of `kept` that earlier animation frames have already processed.
     drawn: usize,
     /// The number of lines on the page that the next frame removes.
     outdated: usize,

@@ -38,7 +38,7 @@ impl Settings {
             pairs.retain(|(key, _)| key != name);
             pairs.extend((!value.is_empty()).then(|| (name.to_owned(), value)));
             let query = serde_urlencoded::to_string(pairs).expect("pairs of strings can be encoded");
-            // The browser's back button leaves the full screen.
+            // Add a history entry only for `full`, so that the browser's back button leaves the full screen.
             let options = NavigateOptions {
                 replace: name != "full",
                 ..in_place()

@@ -87,7 +87,7 @@ pub struct Clock {
     pub is_measured_by_reference: bool,
     /// The actual offset. It is set only for nodes with an injected clock fault.
     pub actual_offset_ms: Option<f64>,
-    /// Why the clock is outvoted or not synchronised, in the words of a node.
+    /// Why the clock is outvoted or not synchronised, as reported by a node.
     pub reason: Option<String>,
 }
 

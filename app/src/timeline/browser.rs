@@ -46,8 +46,8 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     url::keep_settled(state);
 }
 
-/// Follows a recording without delay. Another frame ends the selection, and shows its newest events.
-/// If a link to an event has led to the frame, the diagram shows that event instead.
+/// Redraws the timeline of a recording at once for each frame. A new frame clears the selection, and the diagram shows
+/// that frame's newest events. If a link to an event led to the frame, the diagram shows that event instead.
 fn redraw_each_frame(state: State) {
     let query = leptos_router::hooks::use_query_map();
     Effect::new(move |_| {
@@ -96,7 +96,7 @@ fn redraw_on_change(state: State, is_running: Memo<bool>) {
             .performance()
             .map_or(0.0, |performance| performance.now());
         let redraw = move || {
-            // The timeline may be gone by now.
+            // Use the `try_` methods, because the timeline may have been removed from the page during the wait.
             is_waiting.try_set_value(false);
             if is_running.try_get_untracked() == Some(true) {
                 drawn.set_value((epoch, newest()));
@@ -136,7 +136,7 @@ fn scroll_to_moment(state: State, frame: &Element) {
     }
     let (frame, options) = (frame.clone(), web_sys::ScrollIntoViewOptions::new());
     options.set_block(web_sys::ScrollLogicalPosition::Nearest);
-    // The router first scrolls to the top of a new page.
+    // Wait for the next animation frame, because the router first scrolls to the top of a new page.
     request_animation_frame(move || frame.scroll_into_view_with_scroll_into_view_options(&options));
 }
 

@@ -112,7 +112,7 @@ fn pause(state: State) -> AnyView {
     view! { <div class="go">{action(label, Box::new(switch))}</div> }.into_any()
 }
 
-/// Each link brings the event at one edge of the diagram to its middle.
+/// Renders the links "earlier" and "later". Each link moves the event at one edge of the diagram to the middle.
 fn moves(state: State) -> AnyView {
     let links = [("‹ earlier", true), ("later ›", false)].map(|(label, is_back)| {
         let change = move |address: &mut Address| {

@@ -88,7 +88,7 @@ pub fn selected(state: State) -> AnyView {
     });
     let close = move || {
         state.select(None);
-        // The button disappears, so the focus returns to the diagram.
+        // Move the focus to the diagram, because the pressed button disappears.
         crate::ui::controls::focus(".timeline .diagram");
     };
     view! {
@@ -109,7 +109,8 @@ pub fn selected(state: State) -> AnyView {
 fn links(event: &TraceEvent) -> Vec<AnyView> {
     let is_election = matches!(event.kind, EventKind::Role | EventKind::Vote)
         || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Vote);
-    // A delivery to a subscriber of a pattern names the pattern, and not the message's topic.
+    // Offer no message link if the topic is a pattern. A delivery to a pattern subscriber records the pattern instead
+    // of the message's topic.
     let message = event
         .topic
         .as_ref()

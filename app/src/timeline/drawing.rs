@@ -34,7 +34,7 @@ const LEFT_PX: i64 = 14;
 /// A narrower diagram is drawn twice as dense, so that a phone shows whole messages.
 const NARROW_PX: i64 = 480;
 
-/// The room for the diagram.
+/// The space that is available for the diagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
     pub width: i64,
@@ -92,7 +92,8 @@ struct Drawing<'a> {
     is_at_end: bool,
 }
 
-/// Returns the events that have a lane and pass the filter. Of a replay, only the last event remains.
+/// Returns the events that have a lane and pass the filter. When a node replays its log, only the last apply event of
+/// the replay is kept.
 pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) -> Vec<&'a TraceEvent> {
     let mut events = address.filter.apply(known);
     events.retain(|event| lanes.iter().any(|lane| lane.name == event.node));
@@ -237,7 +238,8 @@ impl Drawing<'_> {
             .map(|(index, lane)| {
                 let stretches = stretches(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
-                    // No event records when the node stopped taking part in the cluster.
+                    // Use the lane's current state, because no event records when the node stopped taking part in the
+                    // cluster.
                     _ if lane.is_outside => LaneState::Outside,
                     Some(stretch) => stretch.state,
                     None => LaneState::Unknown,

@@ -10,7 +10,8 @@ use super::{address::Address, filter::Filter};
 
 /// How far the gateway's trace reaches back, in milliseconds.
 pub const HISTORY_MS: i64 = 600_000;
-/// Maximum number of events that the page loads for one moment. Half of them fill the diagram at every zoom.
+/// Maximum number of events that the page loads for one moment. Half of this number is enough to fill the diagram at
+/// every zoom level.
 const LOADED_EVENTS: usize = 1_100;
 
 /// The part of the answer of `GET /api/trace` that the timeline uses.

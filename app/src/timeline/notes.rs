@@ -18,7 +18,8 @@ use crate::{
     ui::glossary::{Word, explained, explained_text},
 };
 
-/// On the raw axis, a clock is named if it differs from cluster time by this many microseconds.
+/// On the axis of uncorrected clock times, the notes mention a clock if it differs from cluster time by at least this
+/// many microseconds.
 const NAMED_SKEW_US: i64 = 1_000;
 
 pub fn headline(state: State) -> String {
@@ -126,7 +127,7 @@ pub fn caption(state: State) -> String {
     sentences.join(" ")
 }
 
-/// Explains the Lamport jumps and the false clocks in the diagram.
+/// Explains the jumps of Lamport time and the wrong clocks in the diagram.
 pub fn oddities(figure: &Figure, axis: Axis) -> String {
     let mut sentences = Vec::new();
     if !figure.restarted.is_empty() {

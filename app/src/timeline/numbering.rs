@@ -7,10 +7,11 @@ use wiber_api::words::grouped;
 
 use super::scale::JUMP_TICKS;
 
-/// Bases are multiples of this. So they rarely change, and a number ends in the same digits as its Lamport time.
+/// Each base is a multiple of this value, so that bases rarely change and a shown number ends in the same digits as its
+/// Lamport time.
 const ROUND: u64 = 1_000;
 
-/// The base of the Lamport times from `first` up to the next jump.
+/// The value that is subtracted from the Lamport times, from `first` up to the next jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
     pub first: u64,
@@ -22,7 +23,7 @@ pub struct Base {
 pub struct Numbering(pub Vec<Base>);
 
 impl Numbering {
-    /// `times` must be in rising order.
+    /// Chooses the bases for the Lamport times `times`, which must be in rising order.
     pub fn of(times: impl IntoIterator<Item = u64>) -> Self {
         let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
         for first in times {
@@ -43,7 +44,8 @@ impl Numbering {
         self.0.iter().any(|base| base.value > 0)
     }
 
-    /// Returns the number for a Lamport time of the diagram. A plus sign says that it counts from a base.
+    /// Returns the number that the diagram shows for a Lamport time. A leading plus sign means that the number is
+    /// relative to a base.
     pub fn text(&self, lamport: u64) -> String {
         match self.0.iter().rfind(|base| base.first <= lamport) {
             Some(base) if self.is_relative() => format!("+{}", grouped(lamport - base.value)),

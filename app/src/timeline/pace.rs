@@ -33,7 +33,8 @@ impl RateLimit {
     }
 }
 
-/// Returns a value that changes when new events need a drawing. Hidden heartbeats change it only once.
+/// Returns a value that changes whenever new events require a redraw. A run of hidden heartbeats changes the value only
+/// once.
 pub fn news(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
     let is_settled = arrived.back()?.corrected_us - last.corrected_us > SETTLED_US;

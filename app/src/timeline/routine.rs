@@ -7,7 +7,7 @@ use wiber_protocol::{
     event::{EventKind, Leg, RpcKind, TraceEvent},
 };
 
-/// This many apply events in a row are drawn as one.
+/// A run of at least this many consecutive apply events is drawn as one event.
 const LONG_RUN: usize = 8;
 
 /// Apply events of one process, with no append or commit in between.
@@ -89,7 +89,8 @@ pub fn without_own_records<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent>
         }
         let Some(rpc) = &event.rpc else { continue };
         let is_left_out = match (event.kind, rpc.kind, rpc.leg) {
-            // An append without entries announces the newest commit.
+            // An append without entries only announces the newest commit, so leave it out if that commit contains only
+            // read markers.
             (EventKind::Send, RpcKind::Append, Leg::Request) => {
                 is_own(event) || (event.log_index.is_none() && is_commit_own)
             }

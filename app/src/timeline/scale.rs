@@ -20,7 +20,7 @@ const FOLD_AFTER_US: i64 = 50_000;
 const WIDE_FOLD_US: i64 = 1_000_000;
 /// On the Lamport axis, a gap of at least this many ticks is drawn as a band.
 const FOLD_AFTER_TICKS: i64 = 16;
-/// A gap of at least this many ticks is a jump. Ten minutes of heartbeats stay below it.
+/// A gap of at least this many Lamport ticks counts as a jump. Ten minutes of heartbeats add fewer ticks than this.
 pub const JUMP_TICKS: i64 = 100_000;
 
 /// The kind of time by which the diagram orders events from left to right.
@@ -148,7 +148,8 @@ impl Scale {
         let band = |px: i64| (px * self.zoom.min(100) / 100, Some(Gap::Period { us }));
         match self.axis {
             Axis::Lamport if span >= JUMP_TICKS => (JUMP_PX, Some(Gap::Jump { ticks: span })),
-            // Concurrent events with neighbouring Lamport times can be far apart in time.
+            // Draw no band between neighbouring Lamport times, even though concurrent events can be far apart in clock
+            // time.
             Axis::Lamport if span <= 1 => (span * STEP_PX * self.zoom / 100, None),
             Axis::Raw if span > FOLD_AFTER_US && passed_us < span / 2 => {
                 (JUMP_PX, Some(Gap::Clocks { us: span - passed_us }))

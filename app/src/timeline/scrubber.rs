@@ -40,8 +40,8 @@ pub fn scrubber(state: State) -> AnyView {
         )
     });
     let marks = move || {
-        // Read `start_ms` first. Otherwise Leptos first checks the memo `won`, which depends on `start_ms`, and misses the
-        // change if `won` stays equal.
+        // Read `start_ms` before the memo `won`, which depends on it. Otherwise Leptos checks `won` first, and misses
+        // the change of `start_ms` if `won` keeps its value.
         let start_ms = start_ms.get();
         let left = |at_ms: i64| percent((real(at_ms - start_ms) * 100.0 / real(HISTORY_MS)).min(100.0));
         let marks = won

@@ -42,7 +42,8 @@ fn diagram(state: State) -> AnyView {
     .into_any()
 }
 
-/// Highlights the event or arrow at the pointer. The canvas reads its styles from the empty text in `probe`.
+/// Highlights the event or arrow at the pointer. The overlay also has an empty text element (class `probe`), from which
+/// the canvas reads its CSS styles.
 fn overlay(state: State) -> AnyView {
     let highlight = move || match state.pointed.get()? {
         Target::Event(id) => state

@@ -184,7 +184,7 @@ impl State {
         });
         address.selected = figure.selected.as_ref().map(EventId::of);
         if was_live && let Some(last) = figure.spots.last() {
-            // Under load, the trace has moved on since the last drawing.
+            // Leave out visible events that arrived after the last drawing. Under load, the trace has grown since then.
             let is_seen = |event: &&TraceEvent| {
                 event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
             };

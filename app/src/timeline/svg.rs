@@ -47,7 +47,7 @@ pub fn elements(items: &[Item<'_>]) -> Markup {
     svg
 }
 
-/// XML allows no control characters.
+/// Returns `text` without control characters, which XML does not allow.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

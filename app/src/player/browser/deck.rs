@@ -1,4 +1,5 @@
-//! The controls that move through a recording: buttons, a slider with the events that matter, and what is missing.
+//! The controls that move through a recording: buttons, a slider with the important events, and a note about gaps in
+//! the recording.
 
 use leptos::prelude::*;
 use wiber_api::{

@@ -39,7 +39,7 @@ pub(super) async fn read(file: web_sys::File) -> Result<Arc<Recording>, String> 
     let buffer = JsFuture::from(file.array_buffer()).await;
     let buffer = buffer.map_err(|_| "The browser cannot read this file. Choose it again.")?;
     let recording = open(js_sys::Uint8Array::new(&buffer).to_vec())?;
-    // The file must not replace the open recording unless it has something to show.
+    // Check that the first frame can be read, so that an unusable file does not replace the open recording.
     Cursor::default()
         .seek(&recording, 0)
         .map_err(|refusal| refusal.to_string())?;

@@ -22,7 +22,7 @@ fn move_of(event: &KeyboardEvent) -> Option<Move> {
     if event.ctrl_key() || event.alt_key() || event.meta_key() || !is_on(".past, .deck *") {
         return None;
     }
-    // Outside the slider, the keys that scroll the page keep doing so.
+    // Unless the slider has the focus, leave the page-scrolling keys to the browser.
     Some(match (event.key().as_str(), is_on("input")) {
         (key, _) if key != " " && is_on("select") => return None,
         ("ArrowLeft", _) if event.shift_key() => Move::PreviousEvent,

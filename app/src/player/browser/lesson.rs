@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-/// While a lesson plays, a step stays this long for its figure, and longer for each letter of its sentence.
+/// While a lesson plays, each step is shown for this long, plus `LETTER_MS` for each letter of its sentence.
 const STEP_MS: u64 = 2_500;
 const LETTER_MS: u64 = 45;
 
@@ -49,7 +49,8 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
     tape.show(caption.read().frame);
     Effect::new(move |_| {
         let frame = caption.get().frame;
-        // This effect may run once more after a tab has taken over the tape.
+        // Show the frame only if no tab is selected. This effect may run once more after a tab has taken control of the
+        // recording.
         if query.read_untracked().get_str("view").is_none() {
             tape.show(frame);
         }
@@ -214,7 +215,7 @@ fn held(caption: &Caption, node: &str) -> Markup {
     if messages.is_empty() {
         return markup!("<p class=\"small q\">None of the client’s messages.</p>{cut}"; cut);
     }
-    // Copies of one entry stand in one column.
+    // Give each log index one column, so that the copies of an entry line up across the nodes.
     let all = caption.logs.iter().flat_map(|log| &log.messages);
     let mut indexes: Vec<u64> = all.map(|message| message.index).collect();
     sort_by_key(&mut indexes, |index| *index);

@@ -14,7 +14,8 @@ use crate::{
 
 /// How many times slower than reality a recording can play.
 pub(super) const SLOWDOWNS: [u32; 4] = [1, 4, 20, 100];
-/// A link to an event opens a frame this much later, because the nodes send their trace in batches.
+/// A link to an event opens the frame that is this much later than the event, because the nodes send their trace in
+/// batches.
 const LATE_MS: i64 = 600;
 const TICK_MS: u32 = 40;
 /// The URL is updated once the position has not changed for this long. Browsers limit how often a page may change its URL.
@@ -53,7 +54,8 @@ impl Playback {
             memo(move || ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok()));
         let wanted = move || match in_url.get() {
             [_, Some(event_ms)] => Some(tape.recording().frame_at(event_ms.saturating_add(LATE_MS))),
-            // Frames may share a millisecond, so the URL of the shown frame must not move the player.
+            // Ignore a time that equals the time of the shown frame. Several frames may share a millisecond, so seeking
+            // to that time could move the player.
             [at_ms, None] => at_ms
                 .filter(|at_ms| *at_ms != tape.time_ms(tape.frame.get_untracked()))
                 .map(|at_ms| tape.recording().frame_at(at_ms)),

@@ -1,4 +1,4 @@
-//! The page of an open recording: the deck, and below it the cluster, the timeline or an election.
+//! The page of an open recording: the playback controls, and below them the cluster, the timeline or an election.
 
 use leptos::{html::Input, prelude::*};
 use leptos_meta::Title;
@@ -35,7 +35,7 @@ const TABS: [(&str, &str); 3] = [
     ("elections", "Elections"),
 ];
 
-/// A lesson is shown step by step, unless the URL asks for a tab.
+/// Renders the open recording. A lesson is shown step by step, unless the URL selects a tab.
 pub(super) fn screen(tape: Tape, picker: NodeRef<Input>) -> AnyView {
     let query = use_query_map();
     let has_steps = tape.recording().about().lesson.is_some();
@@ -199,7 +199,8 @@ fn frame(tape: Tape, is_timeline: bool) -> AnyView {
             {figure}
             <div class="two">
                 <EventList />
-                // The checks trust the nodes' reports, and a broken node reports flushes and copies that it lacks.
+                // Show the invariant checks only if the nodes followed Raft. The checks trust the nodes' reports, and a
+                // broken node reports flushes and copies that it lacks.
                 {tape.is_intact().then(|| view! { <Invariants report=Loaded::given(tape.checks) /> })}
             </div>
         </div>

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::timeline::marks::rounded;
 
-/// The pens by their `class` attribute. A scene has a few dozen different ones.
+/// The canvas drawing settings (pens), by `class` attribute. A scene has a few dozen different pens.
 type Pens = Vec<(String, Pen)>;
 
 /// Repaints the canvas when the figure, the theme or the fonts change. If that fails, the SVG image stays.
@@ -30,7 +30,8 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
     if let Some(frame) = canvas.parent_element() {
         on(&frame, "transitionend", restyle);
     }
-    // Without these properties, a font that loads late is used from the next drawing on.
+    // Repaint when fonts finish loading. If the browser lacks these properties, a late font is used from the next
+    // drawing on.
     let _ = js_sys::Reflect::get(&document(), &"fonts".into())
         .and_then(|fonts| js_sys::Reflect::set(&fonts, &"onloadingdone".into(), &callback(restyle)));
     Effect::new(move |_| {
@@ -58,7 +59,7 @@ fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result
     context.set_transform(ratio, 0.0, 0.0, ratio, 0.0, 0.0)?;
     context.clear_rect(0.0, 0.0, real(figure.width), real(figure.height));
     context.set_line_join("round");
-    // The numbers of the labels come last, because a change of the font is slow.
+    // Paint the labels' numbers last, because they use another font and switching fonts is slow.
     let mut numbers = Vec::new();
     for run in scene(figure).chunk_by(|a, b| a.class == b.class) {
         let pen = pen_for(&run[0].class, pens)?;

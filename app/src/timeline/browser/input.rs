@@ -97,7 +97,8 @@ fn point_at(state: State, target: Option<Target>) {
     }
 }
 
-/// The frame's children ignore the pointer, so the event's offsets are positions in the figure.
+/// Returns the event or arrow under the mouse. The frame's children ignore the pointer, so the mouse event's offsets
+/// are positions in the figure.
 fn target_at(state: State, event: &MouseEvent) -> Option<Target> {
     hit::at(
         &state.figure.read_untracked(),

@@ -1,4 +1,4 @@
-//! Reads the look of a scene's items from the page's stylesheet, for the canvas and for the exported image.
+//! Reads the styles of a scene's items from the page's stylesheet, for the canvas and for the exported image.
 
 use leptos::prelude::{document, window};
 use wasm_bindgen::JsValue;

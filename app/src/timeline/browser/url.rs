@@ -18,7 +18,7 @@ const SETTLE: Duration = Duration::from_millis(300);
 pub(super) fn keep_settled(state: State) {
     let is_waiting = StoredValue::new(false);
     let settle = move || {
-        // The timeline may be gone by now.
+        // Stop if the timeline has been removed from the page during the wait.
         let Some(address) = state.address.try_get_untracked() else {
             return;
         };
@@ -42,7 +42,8 @@ pub(super) fn keep_settled(state: State) {
 fn sync_url(state: State) {
     let (navigate, location) = (use_navigate(), use_location());
     let (query, pathname) = (location.query, location.pathname);
-    // The URL already belongs to the next page while that page is downloaded.
+    // Ignore the URL unless it is the timeline's. While the next page is downloaded, the URL already belongs to that
+    // page.
     let in_url = move || {
         let address = Address::parse(&|name| query.read().get(name));
         pathname
@@ -54,8 +55,8 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // A URL with an event but no time pauses the timeline, which changes the URL. Going back to the first URL would
-            // only trigger the same change again.
+            // Replace the history entry of a URL that has an event but no time. Such a URL pauses the timeline, which
+            // changes the URL, so going back to it would only trigger the same change again.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

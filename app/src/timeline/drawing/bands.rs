@@ -1,4 +1,4 @@
-//! Gives each gap in the axis its size and its reason.
+//! Builds the hatched bands that stand for gaps in the time axis, each with the gap's length and its reason.
 
 use wiber_api::{
     view::{is_beat, is_read},
@@ -15,7 +15,7 @@ use super::{
     Drawing,
 };
 
-/// After this many microseconds with heartbeats only, a band follows the last event.
+/// If only heartbeats have occurred for this many microseconds, the diagram draws a band after the last event.
 const QUIET_US: i64 = 500_000;
 
 impl Drawing<'_> {

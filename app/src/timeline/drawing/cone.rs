@@ -22,7 +22,8 @@ pub(super) fn relations(
     selected: &EventId,
 ) -> Option<Vec<Relation>> {
     let own = known.iter().find(|event| selected.is(event))?.lamport;
-    // Lamport times rise along every causal path, so no path between these events leaves this range.
+    // Consider only events within this range of Lamport times. Lamport times rise along every causal path, so no path
+    // between the drawn and the selected events leaves the range.
     let range = drawn.events.first()?.lamport.min(own)..=drawn.events.last()?.lamport.max(own);
     let all = Trace::read(
         known
@@ -30,7 +31,7 @@ pub(super) fn relations(
             .copied()
             .filter(|event| range.contains(&event.lamport)),
     );
-    // Both traces have the same order.
+    // One forward pass finds all drawn events, because `all` and `drawn` are in the same order.
     let mut rest = all.events.iter().zip(all.cone(all.find(selected)?));
     drawn
         .events
