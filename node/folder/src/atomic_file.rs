@@ -124,7 +124,8 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8], temporary_file: Tempo
     };
     if let Err(error) = write() {
         if matches!(temporary_file, Temporary::Anew) {
-            // Frees disk space. If this fails, only the write error is returned.
+            // Delete the temporary file to free disk space. Ignore a failure here, because the caller needs the write
+            // error.
             drop(disk.unlink(&temporary));
         }
         return Err(at(&temporary, "cannot write", &error));

@@ -164,7 +164,7 @@ impl Encoder {
 
 fn put_entries<'a>(out: &mut BytesMut, entries: impl Iterator<Item = &'a Bytes>) {
     for entry in entries {
-        // The log refuses entries above `MAX_ENTRY_BYTES`.
+        // The length always fits in a `u32`, because the log refuses entries above `MAX_ENTRY_BYTES`.
         out.put_u32_le(u32::try_from(entry.len()).unwrap_or(u32::MAX));
         out.put_slice(entry);
     }

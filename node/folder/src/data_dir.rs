@@ -117,9 +117,9 @@ impl DataDir {
     }
 }
 
-/// Moves a node's data folder out of the way, to `<id>.set-aside-<unix seconds>`. Returns the new path, or `None` if
-/// there is no data folder. A link or a mount point stays, and its data moves to a subfolder. Fails while a node uses
-/// the folder.
+/// Renames a node's data folder to `<id>.set-aside-<unix seconds>`. Returns the new path, or `None` if there is no data
+/// folder. If the folder is a link or a mount point, its data moves to a subfolder instead. Fails while a node uses the
+/// folder.
 pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathBuf>, DataDirError> {
     let path = data_root.join(id);
     if !path.is_dir() {
@@ -139,7 +139,7 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
                 sync_folder(data_root)?;
                 return Ok(aside);
             }
-            // The folder is a mount point, or only its contents may change.
+            // The folder cannot be renamed: it is a mount point, or this process may change only the folder's contents.
             Err(e)
                 if matches!(
                     e.kind(),
@@ -154,8 +154,8 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
     in_place::set_aside(&path, now_us)
 }
 
-/// Makes the service's user the owner of everything in a node's folder, after root has written there. That user is the owner
-/// of the folder, or else the owner of the data root.
+/// Changes the owner of all files in a node's folder to the service's user, after root has written there. The service's
+/// user is taken to be the folder's owner, or else the data root's owner.
 pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
     fn give(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {
@@ -179,7 +179,7 @@ pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
     give(&folder.canonicalize()?, &owner)
 }
 
-/// Keeps nodes out of a folder until the result is dropped.
+/// Locks a folder, so that no node can start in it until the returned file is dropped.
 pub(crate) fn lock_by_hand(folder: &Path, now_us: i64) -> Result<File, DataDirError> {
     let holder = LockHolder {
         pid: std::process::id(),
@@ -215,8 +215,8 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
         let mut text = serde_json::to_vec(holder)?;
         text.push(b'\n');
         let len = text.len() as u64;
-        // Overwrite the old text in place, because a full disk has no space for a new block. The spaces hide the rest of
-        // a longer text from readers.
+        // Overwrite the old text in place, because a full disk has no space for a new block. Pad the new text with
+        // spaces, so that readers see no remainder of a longer old text.
         let old_len = usize::try_from(file.metadata()?.len()).unwrap_or(0);
         text.resize(old_len.max(text.len()), b' ');
         file.rewind()?;
@@ -224,7 +224,8 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
         file.set_len(len)
     };
     let written = match write(&mut file) {
-        // The node starts on a full disk, too, because it can still answer reads. Only the gateway misses the text.
+        // On a full disk, leave the lock file empty and start anyway, because the node can still answer reads. Only the
+        // gateway needs the file's text.
         Err(error) if is_full(&error) => file.set_len(0),
         written => written,
     };

@@ -60,13 +60,14 @@ pub struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContinuedLog {
-    /// The cluster id in the files of the log. It stays, because the checksums of all entries depend on it.
+    /// The earlier cluster's id, which the log's files still contain. It cannot be changed, because the checksums of
+    /// all entries depend on it.
     pub cluster_id: ClusterId,
     /// The position of the new cluster's first entry, its founding membership. If the log ends before this position, the
     /// node writes the entry when it starts.
     pub founding_entry: LogId,
-    /// Whether `--force-new-cluster` made the new cluster and was given at every start since then. If so, the option is
-    /// ignored.
+    /// Whether `--force-new-cluster` created this cluster and was passed at every start since then. While this is true,
+    /// the option is ignored, so a restart does not create yet another cluster.
     pub forced: bool,
 }
 
@@ -183,8 +184,8 @@ impl Identity {
         }
     }
 
-    /// Notes that the node was started without `--force-new-cluster`, so that the option takes effect when it is given
-    /// again.
+    /// Records that the node was started without `--force-new-cluster`, so that the option takes effect the next time
+    /// it is passed.
     pub fn allow_new_cluster(&mut self, path: &Path, files: &dyn AtomicFiles) -> Result<(), IdentityError> {
         match &mut self.continued_log {
             Some(log) if log.forced => log.forced = false,
@@ -327,7 +328,7 @@ mod tests {
         let (_folder, path) = folder();
         load(&path, "n1", 1).unwrap();
         let whole = std::fs::read(&path).unwrap();
-        // The last byte is a newline. The file is valid without it.
+        // Stop before the last byte, because that byte is a newline and the file is valid without it.
         for len in 0..whole.len() - 1 {
             std::fs::write(&path, &whole[..len]).unwrap();
             let error = load(&path, "n1", 2).unwrap_err();

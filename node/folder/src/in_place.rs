@@ -1,7 +1,8 @@
 //! Replaces the contents of a data folder that cannot be renamed: a mount point, or a link to another disk.
 //!
-//! That takes several renames. A subfolder marks the move, and whoever locks the data folder next completes it. So no node
-//! starts with a part of its files.
+//! The replacement takes several renames. A subfolder with a special name shows that a move is in progress. After a
+//! crash, the next process that locks the data folder completes the move. So no node starts with only some of its
+//! files.
 
 use std::{
     ffi::OsString,
@@ -13,11 +14,12 @@ use wiber_protocol::lock::LOCK_FILE;
 
 use crate::atomic_file::{at, sync_folder};
 
-/// While this subfolder exists, the data moves into it.
+/// The subfolder into which the old data is moved. While the subfolder exists, that move is unfinished.
 const SETTING_ASIDE: &str = "set-aside-unfinished";
 /// The subfolder into which a backup is unpacked.
 pub(crate) const RESTORING: &str = "restoring";
-/// While this subfolder exists, the data moves out of it.
+/// The subfolder with the restored data, which is moved up into the data folder. While the subfolder exists, that move
+/// is unfinished.
 pub(crate) const RESTORED: &str = "restore-unfinished";
 
 /// Returns the names in `folder` that are a node's data.

@@ -1,4 +1,5 @@
-//! A node's data folder and its backups, without the Raft engine: the `wiber` command uses them, too.
+//! A node's data folder and its backups. This crate does not depend on the Raft engine, because the `wiber` command
+//! also uses it.
 
 pub mod atomic_file;
 pub mod backup;

@@ -23,7 +23,7 @@ use crate::{
 
 pub const ORIGIN_FILE: &str = "origin.json";
 
-/// Where a data folder was used last. A copy that runs beside its original keeps the record of the original.
+/// The record of where a data folder was last used. A copy that runs beside its original keeps the original's record.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Origin {
     folder: PathBuf,
@@ -43,7 +43,7 @@ pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyh
             .map(|node| (node.id.clone(), host_and_port(&node.host, node.port)))
             .collect(),
     };
-    // A damaged record is replaced below.
+    // Treat a damaged origin file as missing. The code below replaces the file.
     let before = OsFiles
         .read(&path)?
         .and_then(|bytes| serde_json::from_slice::<Origin>(&bytes).ok());
@@ -55,7 +55,7 @@ pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyh
             now.refuse_shared_address(&before)
         }
         _ => {
-            // A node must start on a full disk, too.
+            // A failed write is not fatal, because a node must be able to start on a full disk.
             if let Err(error) = now.store(&path) {
                 tracing::warn!(target: "node", "cannot write {}, so a copy of this folder may go unnoticed: {error}", path.display());
             }

@@ -44,7 +44,8 @@ pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E
     })
 }
 
-/// Atomic files that remember what each file held when it was last read or replaced. Nobody else may write these files.
+/// Atomic files whose last read or written contents are kept in memory, so that a damaged file can be rewritten. No
+/// other code may write these files.
 pub struct KeptFiles {
     files: Arc<dyn AtomicFiles>,
     kept: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
@@ -85,7 +86,7 @@ impl AtomicFiles for KeptFiles {
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut kept = self.lock();
         let replaced = self.files.replace(path, bytes);
-        // After an error, the file may have the new contents, too.
+        // A failed replacement may still have written the new contents, so after an error read the file to find out.
         if replaced.is_ok()
             || self
                 .files

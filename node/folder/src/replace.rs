@@ -1,4 +1,5 @@
-//! The old data that `wiber restore --replace` sets aside, once the backup has proved to be whole.
+//! Locks the old data folders for `wiber restore --replace`, and sets their data aside once the backup is verified as
+//! complete.
 
 use std::{
     fs::{self, File},

@@ -39,7 +39,7 @@ pub struct Backup<E> {
     pub log_format: u32,
     pub cut: Option<LogId>,
     pub kind: backup::Kind,
-    /// The entries after the cut. The backup is whole only if they end without an error.
+    /// The log entries after the snapshot. The backup is complete only if this iterator ends without an error.
     pub entries: E,
 }
 
@@ -93,7 +93,7 @@ pub fn restore(
     let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new_folders: Vec<&Path> = data_root.ancestors().take_while(is_missing).collect();
     let target = data_root.join(&own.id);
-    // An existing folder may be on a separate disk.
+    // If the node's folder exists, unpack the backup inside it, because the folder may be on a separate disk.
     let (parent, partial, complete) = if locked.iter().any(|folder| folder.id == own.id) {
         (
             target.as_path(),
@@ -101,7 +101,7 @@ pub fn restore(
             target.join(in_place::RESTORED),
         )
     } else {
-        // A node's name has no dot, so no node uses this folder.
+        // The name of this temporary folder cannot collide with a node's folder, because node names contain no dot.
         (data_root, format!("{}.restoring", own.id), target.clone())
     };
     let folder = DataDir::open(parent, &partial, StartedBy::Hand, 0, now_us)?;
@@ -110,7 +110,7 @@ pub fn restore(
         .map_err(Into::into)
         .and_then(|()| write_folder(backup, own, config, &folder));
     let (cluster_id, last_index) = written.inspect_err(|_| {
-        // The next attempt overwrites a folder that cannot be deleted.
+        // Delete the partial folder. Ignore a failure, because the next restore overwrites the folder.
         drop(fs::remove_dir_all(folder.path()));
         for folder in &new_folders {
             drop(fs::remove_dir(folder));
@@ -184,7 +184,7 @@ fn lock_folders(
             locked.extend(LockedFolder::open(data_root, &node.id, now_us)?);
         }
     }
-    // A node may have run meanwhile.
+    // Check again, because a node may have run before its folder was locked.
     check()?;
     Ok(locked)
 }
@@ -244,7 +244,7 @@ fn write_data(
     let reserve_bytes = options.reserve_bytes;
     let disk = Arc::new(RealDisk::new());
     let (log, _) = Log::open(&folder.log_dir(), options, disk, Arc::new(NoObserver))?;
-    // The results of the single writes are not needed: after a failed write, the log reports it below.
+    // Ignore the results of the individual writes. If a write fails, the log reports the failure below.
     if let Some(cut) = backup.cut {
         let index_dir = folder.index_dir();
         fs::create_dir_all(&index_dir).with_context(|| format!("cannot create {}", index_dir.display()))?;
@@ -281,7 +281,7 @@ fn write_log(
         if batch_bytes >= APPEND_BYTES {
             log.append(std::mem::take(&mut batch), Box::new(|_| ()))?;
             batch_bytes = 0;
-            // A log on a full disk does not fail: it waits for space.
+            // Check for a full disk explicitly, because the log would wait for space instead of failing.
             if !log.has_disk_space() {
                 // Read the rest to learn how large the backup is.
                 for entry in backup.entries {
@@ -335,7 +335,7 @@ mod tests {
     fn a_backup_is_restored_only_if_all_of_it_fits_on_the_disk() {
         assert_eq!(restore_with(64 << 20).unwrap(), LogId { term: 1, index: 7 });
         assert!(restore_with(25 << 20).is_ok());
-        // On an entirely full disk, the log cannot even be created.
+        // Start at 1 MiB, because the log cannot even be created on a completely full disk.
         for free_mib in 1..24 {
             let error = restore_with(free_mib << 20).unwrap_err();
             let expected = "not enough free disk space: the data needs 25 MiB";

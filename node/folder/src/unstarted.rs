@@ -39,8 +39,8 @@ struct Unstarted {
     log: ContinuedLog,
 }
 
-/// Blocks while `own` has no data and `data_root` has a restored backup that no node has used. Returns whether `own` has taken
-/// that backup. `say` gets lines for the operator.
+/// Blocks while the node `own` has no data and `data_root` contains a restored backup that no node has used. Returns
+/// whether `own` has taken over that backup. `say` is called with messages for the operator.
 pub fn settle(
     data_root: &Path,
     own: &NodeSpec,
@@ -85,7 +85,8 @@ pub fn settle(
     ));
     let mut has_warned = false;
     loop {
-        // A node writes into its folder before it answers, so the order of these two checks matters.
+        // Ask for the node's status first, and check the folder second. A node writes into its folder before it
+        // answers, so this order cannot mistake a used folder for an unused one.
         let status = statuses(slice::from_ref(named))?
             .into_iter()
             .flatten()
@@ -102,7 +103,8 @@ pub fn settle(
                     true
                 }))
             }
-            // The backup was also restored on the right volume.
+            // The named node has begun a new cluster from another data root and waits for this node to join. Set the
+            // unused backup aside.
             Some(status) if status.awaited.contains(id) => {
                 let aside = set_aside(data_root, name, now_us).map_err(anyhow::Error::from);
                 Some(aside.map(|_| {
@@ -136,7 +138,8 @@ pub fn settle(
     }
 }
 
-/// A node that was only prepared, or has never found a cluster, has an identity but no data. Damage is reported later.
+/// Returns whether a node's folder contains data. A node that was only prepared, or has never found a cluster, has an
+/// identity but no data. A damaged folder is reported later, not here.
 fn has_data(folder: &Path, id: &str) -> bool {
     folder.join(in_place::RESTORED).exists()
         || match Identity::load(&folder.join(IDENTITY_FILE), id, &OsFiles) {
@@ -166,12 +169,13 @@ impl Unstarted {
         };
         Ok(entries.flatten().find_map(|entry| {
             let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
-            // A folder with a dot in its name is set aside or incomplete.
+            // Skip folders with a dot in their name, because they are set aside or incomplete. Also skip folders that a
+            // node has used.
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // After a crash in `give_to`, the identity already has this node's name. A damaged identity is left for the
-            // folder's own node to report.
+            // Try both node names: after a crash in `give_to`, the identity file already contains the name `own`. Skip
+            // a folder with a damaged identity, because the folder's own node reports the damage.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;
             let identity = load(&name).or_else(|| load(own))?;
             Some(Self {
@@ -209,7 +213,8 @@ impl Unstarted {
             &mut rand::rng(),
         )
         .store(&self.path.join(IDENTITY_FILE), &OsFiles)?;
-        // A gateway may have begun this node's own log output.
+        // Delete the restored folder's `logs`, because a gateway may already be writing `logs` in this node's own
+        // folder.
         let output = self.path.join("logs");
         if output.exists() {
             fs::remove_dir_all(output)?;

@@ -125,7 +125,8 @@ impl State {
                 let outcome = match &decided {
                     Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
-                    // The first record of a finish is the job's acknowledgement, so apply it like a single record.
+                    // The first record of a finish (an acknowledgement plus messages) is the acknowledgement, so apply
+                    // it like a single record.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
@@ -318,8 +319,8 @@ impl State {
             Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.consumed(&key, done.as_slice()),
         }
-        // Update the cards before answering a pull, because that update can withdraw deliveries (see `check_start`). If
-        // all deliveries of the pull are withdrawn, the outcome reports 0 jobs.
+        // Update the jobs' cards (their per-job state) before answering a pull, because that update can withdraw
+        // deliveries (see `check_start`). If all deliveries of the pull are withdrawn, the outcome reports 0 jobs.
         if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
             (action, outcome)
             && self.jobs.has_queue(&key.topic)
@@ -336,7 +337,7 @@ impl State {
         outcome
     }
 
-    /// Notes that the dead letter of the record at `offset` was just stored.
+    /// Tells the consumer `key` that the dead letter of its record at `offset` was just stored.
     fn dead_letter_stored(&mut self, key: &Key, offset: u64) {
         // Send the advisory `MaxDeliveries`, unless the message was rejected. A rejection has its own advisory, and
         // `last_grant` returns `None` for it.

@@ -8,7 +8,7 @@ use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
 use crate::{Invariant, invariant::Checked, journal::Journaled};
 
-/// A chunk in the log.
+/// The location of a chunk: a log entry with copies of the live records from a range of older entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkPlace {
     /// The range of addresses that the chunk covers.
@@ -18,7 +18,7 @@ pub struct ChunkPlace {
     pub entry: u64,
 }
 
-/// All chunks.
+/// The locations of all chunks in the log.
 #[derive(Clone, Debug, Default)]
 pub struct Chunks {
     /// The first log entry that is not cleaned. Every live record with a lower address is in a chunk.

@@ -20,11 +20,11 @@ use wiber_protocol::{
 pub enum Command<'a> {
     /// A client's message, or a run of a schedule.
     Publish,
-    /// A delayed message that has become due. No limit may refuse it, because its publisher was already told that it is
-    /// stored.
+    /// A delayed message that has become due. It is exempt from all limits, because its publisher was already told that
+    /// the message is stored.
     Release,
     /// A dead letter: the copy of a message on which `group` has given up. `topic` and `offset` locate the original.
-    /// The group would be blocked if this record were refused.
+    /// Refusing this record would block the group.
     DeadLetter {
         topic: &'a str,
         group: &'a str,

@@ -14,7 +14,8 @@ pub enum Kind {
     File,
 }
 
-/// The newest moments that can be restored, in microseconds since the Unix epoch. `None` if no such backup is expected.
+/// For each kind of backup, the newest point in time that can be restored, in microseconds since the Unix epoch. A
+/// field is `None` if no backup of its kind is expected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
     pub continuous_us: Option<i64>,
@@ -26,10 +27,10 @@ impl Times {
     /// The placeholder time for a backup that is expected but does not exist. Older nodes read it as a very old backup.
     pub const MISSING: Option<i64> = Some(i64::MIN);
 
-    /// Records that the restored `folder` expects backups of `kind`, the kind that it was restored from. If the `replaced`
-    /// folder expected a continuous backup, `folder` expects that kind instead.
+    /// Records in the restored `folder` that backups of `kind` are expected, where `kind` is the kind of the restored
+    /// backup. If the old folder `replaced` expected a continuous backup, records that kind instead.
     pub(crate) fn expect_backup(folder: &Path, kind: Kind, replaced: &Path) -> io::Result<()> {
-        // The replaced folder may be missing or damaged.
+        // Ignore read errors, because the replaced folder may be missing or damaged.
         let old = fs::read(replaced.join(Self::FILE)).unwrap_or_default();
         let old: Self = serde_json::from_slice(&old).unwrap_or_default();
         let is_continuous = kind == Kind::Continuous || old.continuous_us.is_some();

@@ -21,12 +21,14 @@ use crate::{
     ids::{content, without_trace},
 };
 
-/// The job whose finish or step carries a batch. New jobs of the batch may reuse that job's unique name.
+/// The running job that sends an atomic batch, either with its acknowledgement or with a step. New jobs in the batch
+/// may reuse this job's unique name.
 #[derive(Clone, Copy)]
 pub(super) struct Author<'a> {
     pub queue: &'a str,
     pub offset: u64,
-    /// Whether the batch ends the job. Otherwise a new job with the same unique name must wait for that end.
+    /// Whether the batch ends the sending job. If not, a new job with the same unique name must wait until the sending
+    /// job ends.
     pub ends: bool,
 }
 
@@ -139,7 +141,8 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // A retry may have put the job on hold again after the leader found it due.
+            // Refuse to release a job that is on hold. After the leader found the job due, a retry of another job may
+            // have taken its unique name back.
             let is_held = |due| due == Due::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))

@@ -182,7 +182,7 @@ impl State {
             .map_or(0, |(_, ended_ms)| ended_ms)
     }
 
-    /// Deletes a record whatever its age, if it is ended and no consumer needs it.
+    /// Deletes a record regardless of its age, if the record has ended and no consumer needs it.
     pub(super) fn remove_ended(&mut self, name: &Arc<str>, offset: Option<u64>) {
         if let Some(offset) = offset
             && self

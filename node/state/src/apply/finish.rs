@@ -135,7 +135,8 @@ impl State {
             .unwrap_or(PublishOutcome::Delayed)
     }
 
-    /// Remembers the `outcomes` of the messages of a finish.
+    /// Stores the `outcomes` of a finish's messages in the dedup window, so that a resent finish gets the same
+    /// outcomes.
     pub(super) fn end_finish(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
         for (at, outcome) in outcomes.iter().enumerate() {
             if matches!(outcome, PublishOutcome::Delayed | PublishOutcome::Job(_)) {

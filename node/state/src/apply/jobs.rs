@@ -45,7 +45,8 @@ use crate::{
 };
 
 impl State {
-    /// Brings the cards up to date with the groups. Call it before any decision that reads a card.
+    /// Updates the jobs' cards (their per-job state) with the changes that the consumer groups have reported. Call it
+    /// before any decision that reads a card.
     pub(crate) fn follow_jobs(&mut self) {
         // Loop, because processing a report can withdraw a delivery, which causes further reports.
         while !self.consumers.reports.is_empty() {
@@ -262,8 +263,8 @@ impl State {
         }
     }
 
-    /// Records the end of a job on its card. All kinds of end use this function, and `change` makes the edits specific to one
-    /// kind.
+    /// Records the end of a job on its card. Every way in which a job can end goes through this function. `change`
+    /// makes the edits that are specific to the caller's case.
     fn set_end(
         &mut self,
         number: u64,
@@ -309,8 +310,8 @@ impl State {
         if let Some(link) = card.parent.filter(|link| link.is_kept) {
             self.date_join(link.join);
         }
-        // A child's card is kept for its parent, but the parent needs only the result. So drop the child's steps once
-        // half of `MAX_OPEN_STEPS` is used, to leave room for open jobs.
+        // An ended child's card is kept for its parent, which needs only the child's result. Drop the child's steps
+        // once half of `MAX_OPEN_STEPS` is used, to leave capacity for the steps of open jobs.
         let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);

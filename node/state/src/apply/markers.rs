@@ -1,4 +1,5 @@
-//! Ties read markers to their conversation. A marker's key names two people, so it must not outlive the conversation.
+//! Deletes read markers together with their conversation. A marker's key contains the names of two people, so the
+//! marker must not outlive the conversation.
 //!
 //! Markers exist only from log format 6 on, so these rules change nothing in an older format.
 
@@ -15,7 +16,7 @@ use crate::{
 };
 
 impl State {
-    /// Refuses a marker whose conversation was deleted while the marker was on its way.
+    /// Refuses a read marker whose conversation was deleted after the marker was sent.
     pub(super) fn marker_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         if *record.topic != *MARKERS_TOPIC || mutant::is_broken(Mutant::LateMarkerStored) {
             return None;

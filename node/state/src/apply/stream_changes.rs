@@ -107,7 +107,8 @@ impl State {
             StreamRefusal::TopicHasOtherLimits,
         )?;
         let mut settings = topic.bounds().clone().with(&settings.all().into_iter().collect());
-        // NATS has no equivalent of this setting, so a NATS client's update must not clear it.
+        // Keep the topic's `deny_delete`. NATS has no equivalent of this setting, so a NATS client's update must not
+        // clear it.
         settings.deny_delete = topic.bounds().deny_delete;
         self.topics
             .edit(name, log_index, |topic| topic.configure(settings));

@@ -116,8 +116,8 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // Exempt this leader task from the limit on tracked records. Its message only replaces another one: the
-            // message that defined the schedule, or an expired message.
+            // Exempt this message, which the leader publishes, from the limit on tracked records. It only replaces
+            // another message: either the one that defined the schedule, or an expired one.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {

@@ -65,7 +65,8 @@ impl State {
         self.change_outcome(removed, unfinished)
     }
 
-    /// Returns whether the id of a topic's change is known, so that applying `record` would change nothing.
+    /// Returns whether the topic change in `record` was already applied under the same id, so that applying it again
+    /// would change nothing.
     pub fn is_repeated_change(&self, record: &Record) -> bool {
         record.client_id && self.ids.window.known_outcome(record, CHANGES).is_some()
     }

@@ -133,7 +133,8 @@ impl Outline {
         })
     }
 
-    /// Copies the batch, so that it keeps no larger buffer alive. Returns the outline's size in memory, in bytes.
+    /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
+    /// outline's size in memory, in bytes.
     pub fn detach(&mut self) -> usize {
         self.batch.detach()
             + self.found.records.capacity() * size_of::<(usize, u64)>()

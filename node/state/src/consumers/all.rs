@@ -60,7 +60,8 @@ pub struct Consumers {
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ByFilter,
-    /// The consumers whose ledgers are *quiet*: they have nothing to count until a new record matches their filter.
+    /// The consumers whose ledgers (counts of ended jobs) are *quiet*: nothing needs counting until a new record
+    /// matches the consumer's filter.
     quiet: ByFilter,
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
     /// These records may now be deleted.
@@ -166,7 +167,7 @@ impl Consumers {
         firsts.map(|(wake_ms, _)| *wake_ms).min()
     }
 
-    /// Returns `(group, token)` for each holder that has a deadline at or before `until_ms`.
+    /// Returns `(group, token)` for each holder (a group member or a pull) that has a deadline at or before `until_ms`.
     pub fn holders_due_by(&self, until_ms: u64) -> impl Iterator<Item = (&Key, u64)> {
         let waking = self
             .summary
@@ -233,7 +234,7 @@ impl Consumers {
         std::mem::take(&mut self.woken)
     }
 
-    /// Adds a consumer whose name is free.
+    /// Adds a consumer. No consumer with the same key may exist.
     pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
         self.summary
             .update(&key, SummaryRow::default(), SummaryRow::of(&key, &consumer));

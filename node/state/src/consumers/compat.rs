@@ -10,7 +10,8 @@ use crate::{
     now::Format,
 };
 
-/// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next format.
+/// The log format whose rules a consumer follows. When the cluster switches to a newer format, all consumers switch
+/// with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FormatRules {
     /// In log format 2, this engine runs only NATS consumers. A consumer that is not replicated always stays in this
@@ -80,8 +81,9 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether an isolated job that has lost its holder stops counting as running at its deadline. Before log format 5,
-    /// the job could count against `max_running` for ever if another isolated job was due earlier.
+    /// Whether an isolated job (one that has crashed workers) stops counting as running at its deadline if it has lost
+    /// its worker. Before log format 5, the job could count against `max_running` for ever if another isolated job was
+    /// due earlier.
     pub(crate) fn watches_orphans(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -92,7 +94,7 @@ impl FormatRules {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrderTakesRunningJob)
     }
 
-    /// Whether a holder keeps its other jobs when one of its jobs times out or is cancelled.
+    /// Whether a holder (a group member or a pull) keeps its other jobs when one of its jobs times out or is cancelled.
     pub(crate) fn spares_neighbours(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
@@ -110,7 +112,7 @@ impl FormatRules {
         self >= Self::Format5
     }
 
-    /// Whether each job of a queue has a card.
+    /// Whether the state keeps a card (a record of id, attempts and outcome) for each job of a queue.
     pub(crate) fn keeps_cards(self) -> bool {
         self >= Self::Format5
     }

@@ -57,7 +57,7 @@ pub struct Consumer {
     pub(super) backlog: Backlog,
     /// The jobs between their first delivery and their end. This field is private, so that only `life.rs` can change a job.
     pending: PendingJobs,
-    /// The members and pulls that have jobs or want some.
+    /// The group members and pull requests that hold jobs or are asking for jobs.
     pub(super) holders: Holders,
     /// The counts of ended jobs. `None` before log format 4.
     pub(super) ledger: Option<Box<Ledger>>,
@@ -90,7 +90,7 @@ impl Consumer {
         consumer
     }
 
-    /// Creates a consumer without a ledger.
+    /// Creates a consumer of the given kind, without a ledger (the counts of ended jobs).
     pub(super) fn of_kind(
         kind: Kind,
         format_rules: FormatRules,
@@ -146,7 +146,8 @@ impl Consumer {
         self.backlog.next()
     }
 
-    /// See [`ConsumerStart::newest_below`].
+    /// Returns the offset below which only the newest record of each key is delivered. See
+    /// [`ConsumerStart::newest_below`].
     pub fn newest_below(&self) -> u64 {
         self.backlog.newest_below()
     }

@@ -12,7 +12,8 @@ use wiber_protocol::jobs::JobState;
 
 use crate::DeliveryTerms;
 
-/// A job is isolated after this many members were lost while they held it.
+/// A job is isolated (delivered only to a worker with no other job) after this many members crashed or disconnected
+/// while they held it.
 pub(crate) const LOSSES_TO_ISOLATE: u8 = 2;
 
 /// The id of a lane. A new lane gets the lowest unused id. Lane 0 always exists, and has the jobs without a key.
@@ -78,23 +79,23 @@ pub(crate) enum StepUse {
     SetAside,
 }
 
-/// Where a pending record is.
+/// What a pending job is currently doing or waiting for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PendingPlace {
-    /// The job waits until its `due_ms`. A NATS consumer has no holders, so its delivered but unacknowledged messages
-    /// are also in this state.
+    /// The job waits until its `due_ms`. A NATS consumer does not track which client has a message, so its delivered
+    /// but unacknowledged messages are also in this state.
     #[default]
     Waiting,
-    /// The job is delivered to a holder. The job's deadline is stored with that holder.
+    /// The job is delivered to a holder (a group member or a pull). The job's deadline is stored with that holder.
     Held,
     /// The job waits for the lock of its key, behind another pending job.
     Queued,
     /// The job is dead, and keeps its key locked until it is redriven or dropped.
     Parked,
-    /// Due for redelivery, and waiting for its lane's turn.
+    /// The job is due for redelivery, and waits until its lane is served.
     Due,
-    /// The job runs without a holder, and other jobs wait for its attempt to end. The consumer must therefore wake at
-    /// this job's deadline.
+    /// The job is running but has lost its holder (the member or pull that received it), and other jobs wait for its
+    /// attempt to end. The consumer must therefore wake at this job's deadline.
     Watched,
 }
 
@@ -174,15 +175,18 @@ impl Pending {
             || (self.place == PendingPlace::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 
-    /// Returns whether the job accepts a worker's answer. False for a rejected job, a parked job, and a redriven job
-    /// that is not delivered yet. Otherwise, a late acknowledgement by offset would undo the rejection, parking or
-    /// redrive. If `trusts_receipt` is set, a job with a receipt counts as delivered even if its attempt was excused.
+    /// Returns whether the job accepts a worker's answer.
+    ///
+    /// Returns false for a rejected job, a parked job, and a redriven job that is not delivered yet. Otherwise a late
+    /// acknowledgement by offset would undo the rejection, parking or redrive. If `trusts_receipt` is set, a job with a
+    /// receipt counts as delivered even if that attempt was not counted.
     pub(crate) fn is_open(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
 
-    /// Returns whether the job has crashed so many workers that it may go only to a holder without other jobs.
+    /// Returns whether the job has crashed so many workers that it may only be delivered to a worker without other
+    /// jobs.
     pub(crate) fn is_isolated(&self) -> bool {
         self.losses >= LOSSES_TO_ISOLATE
     }

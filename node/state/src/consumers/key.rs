@@ -49,7 +49,7 @@ impl Key {
         }
     }
 
-    /// The inverse of [`Self::listed_name`].
+    /// Builds a key from the name under which a consumer is listed as a group. The inverse of [`Self::listed_name`].
     pub fn listed(topic: impl Into<Arc<str>>, listed: &str) -> Self {
         match nats_consumer(listed) {
             Some(name) => Self::nats(topic, name),

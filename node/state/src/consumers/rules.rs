@@ -1,4 +1,4 @@
-//! The rules: which transition a request or a deadline causes, and which job goes next.
+//! The rules of consumers: which job transition a request or a deadline causes, and which job is delivered next.
 
 pub(super) mod answers;
 pub(super) mod choice;

@@ -26,7 +26,7 @@ use crate::{
     sweeps::small_records,
 };
 
-/// A task waits this long if a queue has no room to cancel or retry a child.
+/// How long a task on a join's children pauses if a queue has reached a limit and cannot cancel or retry a child.
 const PAUSE_MS: u64 = 1_000;
 
 fn level_of(card: &Card) -> u8 {
@@ -168,7 +168,7 @@ impl State {
         outcome
     }
 
-    /// Returns whether `keep_per_key` would delete the running parent to make room for the children in `plan`.
+    /// Returns whether storing the children in `plan` would make `keep_per_key` delete the running parent's record.
     pub(super) fn displaces_parent(&self, op: &StepOp, plan: &Plan<'_>) -> bool {
         let displaces = || {
             let topic = self.topics.get(&op.queue)?;
@@ -202,7 +202,7 @@ impl State {
             });
     }
 
-    /// Notes that a child of the join `id` has just ended.
+    /// Records the current time in the join `id`, because one of its children has just ended.
     pub(super) fn date_join(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
         if self.format.at_least(FLOWS_FORMAT)
@@ -213,9 +213,9 @@ impl State {
         }
     }
 
-    /// Refuses to turn on `order: key` while a parent may wait for a child that has a key in this queue. The child
-    /// could wait for a lock that its own parent holds, or that another parent holds in a circle. Ended children
-    /// count, too, because the retry of their parent can run them again.
+    /// Refuses to turn on `order: key` while a parent may be waiting for a keyed child in this queue, because that
+    /// could deadlock. The child could wait for a key that its own parent has locked, or several parents could block
+    /// each other's children. Ended children count too, because a retry of their parent can run them again.
     pub(in crate::apply) fn order_refusal(
         &self,
         key: &Key,
@@ -255,8 +255,8 @@ impl State {
                 .is_some_and(|link| self.is_about_to_cancel(link))
     }
 
-    /// Works on the due tasks, within one entry's budget. This runs before jobs are dispatched, so a parent can start
-    /// in the same commit that ends its last child.
+    /// Runs the due tasks that update the children of joins, within one log entry's work budget. This runs before jobs
+    /// are dispatched, so a parent can start in the same commit that ends its last child.
     pub(in crate::apply) fn tend_joins(&mut self, records: usize) {
         let mut left = small_records() / 4 + records as u64;
         while left > 0
@@ -308,7 +308,7 @@ impl State {
     }
 
     /// Cancels or retries `children` according to their parent's state. All `children` must belong to one queue. If
-    /// that queue has no room, returns `Err` with the position of the child at which to continue.
+    /// that queue has reached a limit, returns `Err` with the position of the child at which to continue.
     fn align(&mut self, id: u64, join: Join, children: &[(u64, Child)]) -> Result<(), u64> {
         let (number, mut open) = (children[0].1.number, Vec::new());
         for &(position, child) in children {

@@ -25,7 +25,8 @@ fn change_mark(card: &mut Card, change: impl FnOnce(Option<Crash>) -> Option<Cra
 }
 
 impl State {
-    /// Marks a job that has just died, unless a worker has answered its last attempt.
+    /// Marks a job that has just died as an unreported crash. Does nothing if a worker has answered the job's last
+    /// attempt.
     pub(super) fn note_crash(&mut self, number: u64, slot: Slot) {
         self.jobs.cards.edit(number, slot, |card| {
             if let Some((AttemptOutcome::TimedOut | AttemptOutcome::WorkerLost, _)) =

@@ -112,8 +112,9 @@ impl State {
         let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
         all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
-        // Ignore a cancelled job that is still at its worker. It will not do the work, so the new job is not a
-        // duplicate. A job that a step enqueues is no duplicate of that step's own job, either.
+        // Look for an open job of which the new job is a duplicate. Ignore a cancelled job that a worker still holds,
+        // because that job will not do the work. If a step enqueues the new job, also ignore the job that runs the
+        // step.
         let compared = if self.format.at_least(FLOWS_FORMAT) {
             all.len()
         } else {
@@ -328,7 +329,7 @@ impl State {
             .map(|(slot, _)| slot)
     }
 
-    /// Returns the user who has enqueued the delayed job with this unique name.
+    /// Returns the user who enqueued the delayed job with the unique name `unique`.
     pub fn user_of_delayed_name(&self, queue: &str, unique: &str) -> Option<&str> {
         let number = self.jobs.number_of(queue)?;
         let claimants = self.claimants(number, digest(number, unique));

@@ -36,11 +36,14 @@ impl State {
             .is_some_and(|number| self.is_name_taken(number, Slot::Offset(offset)))
     }
 
-    /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
+    /// Returns whether the job in `slot` is dead and another job has since taken its unique name.
     ///
-    /// A job that waits for the key which the dead job has parked does not count. The two jobs would otherwise wait for
-    /// each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
-    /// The key of a delayed job is unknown, so that job becomes the successor, unless it has a successor of its own.
+    /// Two kinds of job do not count as having taken the name:
+    ///
+    /// - A job that waits for the key which the dead job has parked (keeps locked). Otherwise the two jobs would wait
+    ///   for each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
+    /// - A delayed job, whose key is unknown. It becomes the dead job's successor. It does count if it has a successor
+    ///   of its own.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         let Some(name) = self.name_of_dead(number, slot) else {
             return false;
@@ -106,8 +109,8 @@ impl State {
         });
     }
 
-    /// Returns whether `op` would move a queue's position while a running job holds a unique name. Such a seek forgets all
-    /// deliveries.
+    /// Returns whether `op` would move a queue's position while a running job holds a unique name. Such a seek discards
+    /// all deliveries, so it would free the name while the job still runs.
     pub(in crate::apply) fn frees_running_name(&self, topic: &str, op: &GroupOp) -> bool {
         let moves_queue = matches!(op.action, GroupAction::Seek { .. }) && op.group == QUEUE_GROUP;
         let has_names = |number| {

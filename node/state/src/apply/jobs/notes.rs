@@ -36,8 +36,8 @@ impl<'a> AppliedAnswer<'a> {
 }
 
 impl State {
-    /// Stores a note if it belongs to `answered`, the accepted answer that precedes it in the entry. Otherwise drops
-    /// the note.
+    /// Stores a note (a job's result or error) if it belongs to `answered`, the worker's accepted answer that precedes
+    /// the note in the log entry. Otherwise drops the note.
     pub(in crate::apply) fn apply_note(
         &mut self,
         record: &Record,
@@ -105,8 +105,8 @@ impl State {
         self.store(record)
     }
 
-    /// Stores `record` as the released result of the done job at `offset`. Returns `None` if a limit leaves no room for
-    /// it.
+    /// Stores `record` in `results.<queue>` as the result of the done job at `offset`, as libraries before 0.3.0
+    /// expect. Returns `None` if storing it would exceed a limit.
     pub(in crate::apply) fn store_released_result(
         &mut self,
         queue: &str,

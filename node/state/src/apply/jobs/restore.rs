@@ -35,8 +35,8 @@ impl State {
         }
     }
 
-    /// A job can be held behind an earlier job with the same unique name. Releases the job in `slot` if that earlier
-    /// job ended during the restore.
+    /// Releases the job in `slot` if it was waiting for an earlier job with the same unique name, and that earlier job
+    /// ended during the restore.
     pub(in crate::apply) fn review_hold(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs

@@ -24,7 +24,8 @@ use crate::{
 };
 
 impl State {
-    /// Marks the join that `error` names. `error` is the note of the job's last attempt.
+    /// Marks the join that `error` names as the cause of the job's failure, so that a retry reopens that join. `error`
+    /// is the error record of the job's last attempt.
     pub(super) fn blame_join(&mut self, number: u64, slot: Slot, card: &Card, error: &Record) {
         if self.format.at_least(FLOWS_FORMAT)
             && !mutant::is_broken(Mutant::FailedJoinStaysClosed)
@@ -48,7 +49,8 @@ impl State {
         }
     }
 
-    /// Clears the blame from a complete join when another attempt begins, because the new attempt may get past the error.
+    /// Removes the mark that names a complete join as the cause of the job's error. Called when another attempt begins,
+    /// because the new attempt may get past the error.
     pub(super) fn forget_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
@@ -72,8 +74,9 @@ impl State {
         }
     }
 
-    /// Reopens the blamed join of a retried parent. Also reopens each join with dead children on whose outcomes no
-    /// stored step or join can depend, because those children have probably caused the failure.
+    /// Reopens joins of a retried parent, so that their failed children run again. This affects the join that the
+    /// worker blamed for the error. It also affects each join with dead children, which have probably caused the
+    /// failure, unless a stored step or join may depend on that join's outcomes.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
@@ -102,7 +105,8 @@ impl State {
         self.date_join(id);
     }
 
-    /// Marks the parent's retry as due for a complete join that the retry does not renew at once.
+    /// Records on the complete join `id` that the parent's retry still applies to it. If a later run blames this join
+    /// for an error, the join is reopened at once.
     fn cover_by_retry(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
@@ -143,8 +147,8 @@ impl State {
         }
     }
 
-    /// Gives the place `link` to the job `new`, which was just stored. The new job inherits the steps of the old one,
-    /// so that no stored step runs again. The old job then expires like a job without a parent.
+    /// Replaces the child at the join position `link` with the job `new`, which was just stored. The new job inherits
+    /// the old job's steps, so that no stored step runs again. The old job then expires like a job without a parent.
     pub(super) fn renew_child(&mut self, link: ParentLink, new: Child) {
         let old = self.jobs.joins.children(link.join, link.position).next();
         self.jobs.joins.replace(link, new);
@@ -172,7 +176,8 @@ impl State {
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // If the old job ended while it waited in this join, the join's children were cancelled with it.
+                    // Blame a join in which the old job was still waiting, so that its children are stored again. They
+                    // were cancelled when the old job ended.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.cover_by_retry(id);

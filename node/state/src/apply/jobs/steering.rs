@@ -86,7 +86,8 @@ impl State {
         })
     }
 
-    /// Marks the cancelled jobs among `serials`, even if an earlier request has cancelled them. Their workers read the mark.
+    /// Flags each cancelled job among `serials`, so that its worker learns that it should kill the job. This includes
+    /// jobs that an earlier request has cancelled.
     fn request_kills(&mut self, number: u64, serials: &[u64]) {
         for serial in serials {
             let slot = self.jobs.slot_of(number, *serial);
@@ -181,8 +182,8 @@ impl State {
                 offsets: offsets.to_vec(),
             },
         );
-        // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is long, delete the record
-        // instead.
+        // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is already long, delete
+        // the job's record instead of adding to the list.
         if self
             .consumers
             .get(&Key::queue(queue.clone()))

@@ -38,7 +38,7 @@ pub(super) struct Plan<'a> {
     pub sleeps_until_ms: Option<u64>,
     /// The messages to store, each with its index among the request's messages.
     pub messages: Vec<(usize, &'a Record)>,
-    /// In a join, the position of the request's first message.
+    /// If the step is a join: the position in the list of children that the request's first message gets.
     pub first_position: u64,
     /// Whether the messages replace children that lack their results (`retries.rs`).
     pub renews: bool,
@@ -178,7 +178,8 @@ impl State {
         )
     }
 
-    /// Returns whether the end of a running job can start another job, which must not overlap with this job's handler.
+    /// Returns whether another job may be waiting for this running job to end, and must not run at the same time as
+    /// this job's handler.
     fn excludes_others(&self, key: &Key, offset: u64, card: &Card) -> bool {
         let locked = self.consumers.get(key).and_then(|group| group.locked_by(offset));
         self.format.at_least(FLOWS_FORMAT)
@@ -191,7 +192,8 @@ impl State {
         if !plan.renews {
             return self.batch_refusal(messages, author, |_| false);
         }
-        // A renewed child takes over the id of the old child, so it must not count as a duplicate.
+        // A renewed child (one stored again after its parent's retry) reuses the old child's id. Check it without the
+        // id, so that it does not count as a duplicate.
         let unnamed = messages.map(|child| Record {
             client_id: false,
             ..child.clone()

@@ -121,8 +121,8 @@ impl State {
         }
     }
 
-    /// Does one step of a register's cleanup: creates a card for a delayed job, reviews a page, or updates a card whose
-    /// dead letter is deleted.
+    /// Does one step of the cleanup of a queue's register. A step is one of: create a card for a delayed job, check a
+    /// page of cards, or update a card whose dead letter is deleted.
     fn tend_register(&mut self, number: u64, work: &mut WorkBudget) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
@@ -426,7 +426,7 @@ impl State {
         }
     }
 
-    /// Notes that an ended job of this register is removed earlier than its settings say.
+    /// Records that an ended job of the queue `number` is removed earlier than the queue's settings say.
     pub(in crate::apply) fn note_early(&mut self, number: u64, ended_ms: u64) {
         let early = Some((self.clock_ms, self.clock_ms - ended_ms));
         if self.jobs.register(number).early != early {

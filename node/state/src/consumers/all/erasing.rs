@@ -106,9 +106,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        // If only errors are erased, the jobs from `log_start_offset` on need no visit: when one of their records is
-        // deleted, the job ends or loses its error immediately. This does not hold for jobs that have a copy in a dead
-        // letter, so visit all jobs if there is such a copy.
+        // If only errors are erased, stop at `log_start_offset`. A job at or after that offset ends or loses its error
+        // as soon as its record is deleted. The exception is a job with a copy in a dead letter, so visit all jobs if
+        // such a copy exists.
         let end = if walk.with_keys || self.pending().has_copies() {
             u64::MAX
         } else {

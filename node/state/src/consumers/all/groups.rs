@@ -102,7 +102,7 @@ impl Consumers {
         }
     }
 
-    /// Applies a `GroupOp`. This type comes from the older log formats, and the older verbs still use it.
+    /// Applies a `GroupOp`. This type comes from the older log formats, and the protocol's older commands still use it.
     pub(crate) fn change_group(
         &mut self,
         origin: Origin,
@@ -165,7 +165,7 @@ impl Consumers {
         }
     }
 
-    /// Makes all consumers follow the log's present format.
+    /// Switches all consumers to the rules of the current log format.
     pub(crate) fn enter_era(&mut self, env: Env<'_>) {
         let format_rules = FormatRules::of(env.now.format);
         let older = self

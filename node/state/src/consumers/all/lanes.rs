@@ -1,5 +1,5 @@
-//! Sorts the new records of each entry into the lanes of their consumers. The consumers share one budget of steps per entry,
-//! so a large backlog cannot make an entry slow.
+//! Assigns the new records of each log entry to their consumers' lanes (the jobs with a common key prefix). All
+//! consumers share one work budget per entry, so a large backlog cannot make an entry slow to apply.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -15,8 +15,8 @@ use crate::{
     },
 };
 
-/// The description in the placeholder settings of a pinned dead-letter topic. This text tells the placeholder from
-/// settings that a user has made.
+/// The description in the placeholder settings of a pinned dead-letter topic. This text distinguishes the placeholder
+/// from settings that a user has made.
 const PINNED: &str = "kept while redriven or parked records need these dead letters";
 
 fn pinned() -> TopicPolicy {
@@ -60,7 +60,7 @@ impl Consumers {
         }
     }
 
-    /// Notes that the dead letter of the record at `offset` was just stored.
+    /// Tells the consumer `key` that the dead letter of its record at `offset` was just stored.
     pub(crate) fn dead_letter_stored(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         self.with_dead_topic(key, env, |consumer, dead, context| {
             dead.map(|dead| consumer.note_dead_letter(offset, dead, context))

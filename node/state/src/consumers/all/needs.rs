@@ -42,9 +42,10 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether any consumer has not yet ended the record at `offset`. A deleted record is needed only while a
-    /// worker holds it. A record that has used up its attempts at a NATS consumer is not needed: otherwise a schedule
-    /// would wait for that job for ever.
+    /// Returns whether any consumer has not yet ended the record at `offset`.
+    ///
+    /// A deleted record counts only while a worker holds it. A record that has used up its attempts at a NATS consumer
+    /// counts as ended, because a schedule would otherwise wait for that job for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
         self.on_topic(topic).any(|(key, consumer)| {

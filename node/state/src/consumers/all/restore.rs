@@ -104,7 +104,7 @@ impl Consumer {
             ..Observers::default()
         };
         group.active_ms = 0;
-        // The receiving cluster may still have log format 5.
+        // Encode the group by the rules of log format 5, because the receiving cluster may still use that format.
         group.enter(FormatRules::Format5);
         group.encode_apart(RESTORE_FORMAT)
     }

@@ -18,7 +18,7 @@ use crate::{
     sorted::{recount, reindex},
 };
 
-/// What the [`Summary`] knows about one consumer.
+/// The values under which the [`Summary`] indexes one consumer.
 #[derive(Clone, Copy, Default)]
 pub(super) struct SummaryRow {
     load: Load,

@@ -258,7 +258,7 @@ impl Consumers {
         (WorkOutcome::Done(timeout_ms), is_done)
     }
 
-    /// Notes in a job's history that the job has published a record. `job` is the job's offset, and `topic` and
+    /// Records in a job's history that the job has published a record. `job` is the job's offset, and `topic` and
     /// `offset` locate the published record.
     pub(crate) fn remember_result(
         &mut self,
@@ -289,8 +289,8 @@ impl Consumers {
         self.end_quiet(record, env.topics);
     }
 
-    /// Wakes the *quiet* ledgers, which wait for a record that matches their consumer's filter. If `record` matches,
-    /// the ledger's cursor moves to it. Call this before the record is stored.
+    /// Resumes the ledgers (counts of ended jobs) that were idle, if `record` matches their consumer's filter. The
+    /// cursor of each such ledger moves to `record`. Call this before the record is stored.
     fn end_quiet(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {
@@ -306,8 +306,8 @@ impl Consumers {
         }
     }
 
-    /// Delivers jobs and handles deadlines at the end of an entry. Returns the messages that NATS consumers have given
-    /// up.
+    /// Delivers jobs and handles deadlines at the end of a log entry. Returns the messages that NATS consumers have
+    /// stopped redelivering.
     ///
     /// Visits each consumer whose wake time has come. Also visits each group of a `changed` topic, if the group's
     /// members can take more jobs.

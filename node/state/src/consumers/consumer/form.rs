@@ -103,7 +103,7 @@ impl Consumer {
         (self.encode(format), apart)
     }
 
-    /// The inverse of [`Self::encode_apart`].
+    /// Decodes a group that [`Self::encode_apart`] has encoded, and adds the pending jobs and locks in `arrived`.
     pub(crate) fn read_apart(reader: &mut Reader, arrived: &RestoredJobs) -> Option<Self> {
         let mut group = Self::read_start(Kind::Group, FormatRules::Format3, reader).ok()?;
         group.read_rest(reader, Some(arrived)).ok()?;

@@ -94,7 +94,8 @@ impl Consumer {
         let transition = self.next_delivery(offset, holder, context.now_ms);
         self.tell_observers(offset, transition, context);
         let terms = context.source.terms_of(offset, None);
-        // A job that has unlocked its key must not lock it again, because a later job may have the lock by now.
+        // Do not lock the key again for a job that has already unlocked it, because a later job may hold the lock by
+        // now.
         let may_lock = self.definition.by_key()
             || !self.format_rules.unlocks_sleepers()
             || !self.pending.contains_key(&offset);
@@ -140,7 +141,8 @@ impl Consumer {
             self.begin_priorities(context.source);
         }
         self.tell_cards(Report::Job(offset, JobEvent::Redriven), context);
-        // A parked job still holds the lock of its key, so carry the key over to the new pending job.
+        // Carry the key over to the new pending job, because a parked job (a dead job that blocks its key) still holds
+        // the key's lock.
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
         let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
         let job = Pending {
@@ -400,8 +402,9 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job without a holder needs its own timer. An isolated job does, and so does a job that
-    /// runs without its key's lock. The deadlines of all other jobs are checked whenever jobs are chosen for delivery.
+    /// Returns whether a running job that has lost its worker needs its own timer. Two kinds of job do: an isolated
+    /// job, and a job that runs without its key's lock. The deadlines of all other jobs are checked whenever jobs are
+    /// chosen for delivery.
     fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
         let is_isolated =
             job.is_isolated() && !self.pending.is_exhausted(job) && self.format_rules.watches_orphans();
@@ -442,8 +445,8 @@ impl Consumer {
             }
         }
         if gets_receipts {
-            // Log format 2 stored only the number of a job's first delivery. So a job with several attempts gets 0, for
-            // unknown.
+            // Log format 2 stored only the number of a job's first delivery. For a job with several attempts, the
+            // latest delivery number is unknown, so set it to 0.
             self.relist_from(0, |job| {
                 job.delivery = if job.attempts == 1 { job.sequence } else { 0 }
             });

@@ -48,7 +48,8 @@ use crate::{
     table::rank_of,
 };
 
-/// Returns how many records one search may visit. The limit keeps a search from holding the state's lock for long.
+/// Returns how many records one search for new jobs may visit. The limit keeps a search from holding the state's lock
+/// for long.
 pub(crate) fn plan_steps() -> usize {
     if mutant::has_tiny_steps() { 8 } else { 16_384 }
 }
@@ -62,15 +63,15 @@ pub(crate) struct Backlog {
     newest_below: u64,
     /// The search for the next new record begins at this offset.
     next: u64,
-    /// Whether a group with a filter waits for a matching record. Meanwhile the search counts as being at the end of the topic,
-    /// so other records cost the group nothing.
+    /// Whether a group with a filter is waiting for a matching record. While it waits, its cursor counts as being at
+    /// the end of the topic, so records that do not match cost the group nothing.
     is_idle: bool,
     /// The jobs that were cancelled before their first delivery. An offset may stay here for a while after the consumer has
     /// skipped it.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that run at the same time as other jobs of their key, because they started before `order: key` was set. They
-    /// are listed in the queue of their key's lock. That lock has no owner until the last such job stops.
+    /// The jobs that run at the same time as other jobs of their key, because they started before `order: key` was set.
+    /// These jobs are in the wait queue of their key's lock. The lock has no owner until the last of them stops.
     out_of_turn: BTreeSet<u64>,
     /// The lanes. `None` if the consumer uses no lanes, no limits and no priorities.
     lanes: Option<Box<Lanes>>,
@@ -144,8 +145,8 @@ impl Backlog {
                 .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
     }
 
-    /// Returns the search's stored offset. Unlike [`Self::position`], this offset does not advance while the group is
-    /// idle.
+    /// Returns the stored offset of the cursor that searches for new records. Unlike [`Self::position`], this offset
+    /// does not advance while the group is idle.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
@@ -159,24 +160,25 @@ impl Backlog {
         }
     }
 
-    /// Moves the search to `offset`. The caller must not skip a job that this consumer still has to deliver.
+    /// Moves the cursor for new records to `offset`. The caller must not skip a job that this consumer still has to
+    /// deliver.
     pub(crate) fn move_to(&mut self, offset: u64) {
         self.next = offset;
     }
 
-    /// Moves the search forward to `offset`. Never moves it back.
+    /// Moves the cursor for new records forward to `offset`. Never moves it back.
     pub(crate) fn advance_to(&mut self, offset: u64) {
         self.next = self.next.max(offset);
     }
 
-    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the search jump forward: the
-    /// search has to see the records in order to note where each key or lane begins.
+    /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the cursor jump forward,
+    /// because it has to visit every record to find where each key's or lane's jobs begin.
     pub(crate) fn has_order(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns how far the search may jump ahead after a node has found no new job below `offset`. The jump stops at
-    /// the first cancelled job. With key locks or lanes, the search may not jump at all.
+    /// Returns the offset to which the cursor may jump after a node has found no new job below `offset`. The jump stops
+    /// at the first cancelled job. With key locks or lanes, the cursor may not jump at all.
     pub(crate) fn skipped_to(&self, offset: u64) -> u64 {
         if self.has_order() {
             return self.next;
@@ -186,7 +188,7 @@ impl Backlog {
             .max(cancelled.map_or(offset, |first| offset.min(*first)))
     }
 
-    /// Clears the locks and the backlogs of the lanes, and moves the search to `next`. Past deliveries still count
+    /// Clears the key locks and the lanes' backlogs, and moves the cursor to `next`. Past deliveries still count
     /// towards the rate limits.
     pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
         (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
@@ -211,7 +213,7 @@ impl Backlog {
         }
     }
 
-    /// Returns how many jobs the search has reached since the last call.
+    /// Returns how many new jobs the cursor has reached since the last call, and resets that count.
     pub(crate) fn take_found(&mut self) -> i64 {
         std::mem::take(&mut self.found)
     }
@@ -235,8 +237,8 @@ impl Backlog {
         (self.next, self.is_idle) = (self.position(source), false);
     }
 
-    /// Returns whether the stored record at `offset` is still in the backlog: the record is ahead of the search, waits
-    /// in its lane, or waits for its key's lock. Cancelled records count too.
+    /// Returns whether the stored record at `offset` is still in the backlog. That is true if the cursor has not
+    /// reached the record, or if the record waits in its lane or for its key's lock. Cancelled records count too.
     pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
         let passed_from = || {
             let lock = self.locks.get(source.key_of(offset, None)?)?;
@@ -253,8 +255,8 @@ impl Backlog {
         self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the jobs that the search has passed, and that now wait in a lane or
-    /// have an unlocked key. Returns `None` if there are no such jobs.
+    /// Returns a lower bound for the offsets of the jobs that the cursor has skipped and that no lock blocks any more.
+    /// Such a job waits in a lane or has an unlocked key. Returns `None` if there are no such jobs.
     pub(crate) fn first_free(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -310,7 +312,7 @@ impl Backlog {
         self.cancelled.contains(&offset)
     }
 
-    /// Returns all offsets that are noted as cancelled, including those already skipped or deleted.
+    /// Returns all offsets that are marked as cancelled, including those already skipped or deleted.
     pub(crate) fn noted_cancelled(&self) -> &BTreeSet<u64> {
         &self.cancelled
     }

@@ -46,9 +46,10 @@ pub struct Holder {
     pub(crate) received: u64,
     /// Whether the worker extends the deadlines of its records while it runs them, see [`Joiner::extends`].
     pub extends: bool,
-    /// Whether the holder has an isolated job, and so may take no other job.
+    /// Whether the holder has an isolated job (one that has crashed workers and must run alone), and so may take no
+    /// other job.
     pub(crate) is_alone: bool,
-    /// When the holder became silent: the time of the first timeout since its last answer.
+    /// The time of the holder's first timeout since its last answer. While this is set, the holder counts as *silent*.
     pub(crate) silent_since_ms: Option<u64>,
     /// The delivery number of the holder's most recent timeout.
     pub(crate) last_timed_out: u64,
@@ -184,7 +185,8 @@ impl Holder {
         })
     }
 
-    /// Returns `(is a silent member, free capacity)`. The capacity is 0 for a silent member and for a pull.
+    /// Returns `(is a silent member, free capacity)`. A member is silent from a timeout until its next answer. The
+    /// capacity is 0 for a silent member and for a pull.
     fn standing(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
@@ -224,7 +226,8 @@ impl Holders {
         self.in_turn(&self.silent, self.last_served)
     }
 
-    /// Returns the members that are not silent and have room. Starts after the member number `after`, and wraps around.
+    /// Returns the members that have free capacity and no unanswered timeout. Starts after the member number `after`,
+    /// and wraps around.
     pub(crate) fn ready(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
         self.in_turn(&self.ready, after)
     }
@@ -385,8 +388,8 @@ impl Holders {
         }
     }
 
-    /// Takes a record from its holder, and returns the record's own deadline. The holder's next record gets at least that
-    /// deadline.
+    /// Removes a record from its holder, and returns the record's own deadline. The deadline of the holder's next
+    /// record is raised to at least that value.
     pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
         let (mut due_ms, mut has_ended) = (0, false);
         self.edit(number, |holder| {

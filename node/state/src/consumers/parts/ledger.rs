@@ -34,10 +34,11 @@ const MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// The number of jobs below the cursor. Offsets that were already deleted when counting began are subtracted in
-    /// advance, so that they never count as gone.
+    /// The number of jobs below the ledger's cursor. Offsets that were already deleted when counting began are
+    /// subtracted in advance, so that they never count as lost or cancelled.
     jobs: i64,
-    /// The cursor's offset. No record between the search and this offset matches the filter.
+    /// The offset of the ledger's own cursor. No record between the consumer's position in the topic and this offset
+    /// matches the filter.
     cursor: u64,
     /// Whether no record ahead matches the filter. The cursor then counts as being at the topic's end until a match
     /// arrives.
@@ -48,9 +49,9 @@ pub(crate) struct Ledger {
     /// The number of dead letters that are neither redriven nor dropped. A letter still counts after its record is
     /// deleted.
     dead: u64,
-    /// The value of [`Topic::lost_and_cancelled`] when the gone jobs were last added to the counters.
+    /// The value of [`Topic::lost_and_cancelled`] when deleted jobs were last added to this ledger's counters.
     seen: (u64, u64),
-    /// The offset at which the search began.
+    /// The offset at which the consumer began to read the topic.
     first: u64,
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
@@ -80,7 +81,8 @@ pub(crate) struct ChangeEffects {
     pub has_other_needs: bool,
 }
 
-/// A consumer's jobs that have not ended. The ledger needs them to compute how many jobs are gone.
+/// A consumer's jobs that have not ended. The ledger subtracts them from its total to compute how many jobs were
+/// deleted.
 #[derive(Clone, Copy)]
 pub(crate) struct OpenJobs<'a> {
     pub backlog: &'a Backlog,
@@ -188,8 +190,8 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job as lost because the consumer had no room to remember it. The job's end is not reported to the
-    /// topic, so the topic keeps the job's record.
+    /// Counts a job as lost because the consumer reached its limit of remembered jobs. The job's end is not reported to
+    /// the topic, so the topic keeps the job's record.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
@@ -241,9 +243,11 @@ impl Ledger {
         }
     }
 
-    /// Updates the counts for a dead job that is dropped, or whose redrive adds no pending job. A dropped job counts as
-    /// cancelled. A redrive adds no pending job if the same job is already waiting or pending. The total has then
-    /// counted the job twice, so it is decremented.
+    /// Updates the counts for a dead job that does not become pending again. There are two cases:
+    ///
+    /// - The job is dropped. It counts as cancelled.
+    /// - The job is redriven, but the same job is already waiting or pending. The total has then counted the job twice,
+    ///   so it is decremented.
     pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -290,7 +294,7 @@ impl Ledger {
         self.jobs + ahead + twice.cast_signed() - (ended + open).cast_signed()
     }
 
-    /// Splits the count `gone` into `(lost jobs, cancelled jobs)`.
+    /// Splits `gone`, the number of jobs that were deleted before their delivery, into `(lost jobs, cancelled jobs)`.
     fn lost_and_cancelled(&self, gone: i64, unended: OpenJobs<'_>) -> (u64, u64) {
         let gone = gone.max(0).cast_unsigned();
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
@@ -333,9 +337,9 @@ impl Ledger {
         }
     }
 
-    /// Advances the cursor to the position where the consumer searches for new jobs. With a filter, the cursor
+    /// Advances the ledger's cursor to the position where the consumer searches for new jobs. With a filter, the cursor
     /// continues to the next matching record. Otherwise the counts could be wrong: every record that is deleted ahead
-    /// of the cursor counts as a gone job, even if it does not match the filter.
+    /// of the cursor counts as a lost or cancelled job, even if it does not match the filter.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;

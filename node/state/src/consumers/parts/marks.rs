@@ -11,7 +11,7 @@ use wiber_protocol::{
 
 use crate::Topic;
 
-/// Maximum number of separate ranges of marks.
+/// Maximum number of separate offset ranges of dead letters that are marked as redriven or dropped.
 const MAX_MARKED_RANGES: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,8 @@ pub(crate) struct DeadLetterMarks {
     scope: u64,
     /// The marked ranges, as a map from the first offset to the last offset.
     ranges: BTreeMap<u64, u64>,
-    /// The number of marked letters. Deleted letters still count, and inherited letters do not.
+    /// The number of dead letters that are marked as redriven or dropped. Deleted letters still count. Letters that are
+    /// older than the consumer do not.
     count: u64,
     /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may already
     /// have redriven or dropped them, so a request affects them only if it names them explicitly. The offset is 0
@@ -29,7 +30,8 @@ pub(crate) struct DeadLetterMarks {
 }
 
 impl DeadLetterMarks {
-    /// Returns the marks of a new consumer. All letters that are already in the topic `dead` count as inherited.
+    /// Returns the marks of a new consumer. All letters that are already in the topic `dead` count as inherited, that
+    /// is, older than the consumer.
     pub(crate) fn inheriting(dead: &Topic) -> Self {
         Self {
             scope: dead.created_index,
@@ -91,7 +93,8 @@ impl DeadLetterMarks {
         is_other
     }
 
-    /// Counts the stored dead letters that have no mark and are not inherited.
+    /// Counts the stored dead letters that are not redriven or dropped, without the letters that are older than the
+    /// consumer.
     pub(crate) fn unmarked_in(&self, dead: &Topic) -> u64 {
         if self.scope != dead.created_index {
             return dead.records();
@@ -101,8 +104,8 @@ impl DeadLetterMarks {
         own(0, dead.high_watermark) - marked.sum::<u64>()
     }
 
-    /// Returns the offset of the next dead letter that is neither inherited nor marked. Searches the topic `dead` from
-    /// `offset` on.
+    /// Returns the offset of the next dead letter that is not redriven or dropped. Searches the topic `dead` from
+    /// `offset` on, and skips letters that are older than the consumer.
     pub(crate) fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         if self.scope != dead.created_index {
             return offset;
@@ -111,7 +114,8 @@ impl DeadLetterMarks {
         self.end_of_range(offset).map_or(offset, |last| last + 1)
     }
 
-    /// Returns whether the topic `dead` has an inherited letter that may not be settled yet.
+    /// Returns whether the topic `dead` has a letter that is older than the consumer and may not be redriven or dropped
+    /// yet.
     pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
         const MOST_VISITS: usize = 256;
         let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));

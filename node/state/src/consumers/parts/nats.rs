@@ -30,7 +30,8 @@ impl NatsState {
         &self.kept
     }
 
-    /// Adds a message to the kept messages. Returns whether the oldest message was forgotten to make room.
+    /// Adds a message to the kept messages, which are neither pending nor acknowledged. Returns whether the oldest kept
+    /// message was dropped to stay within the limit.
     pub(crate) fn keep(&mut self, offset: u64) -> bool {
         self.kept.insert(offset);
         self.kept.len() > MAX_KEPT && self.kept.pop_first().is_some()
@@ -50,7 +51,7 @@ impl NatsState {
         self.kept.split_off(&offset);
     }
 
-    /// Takes the kept messages from a checkpoint.
+    /// Sets the kept messages (neither pending nor acknowledged) from a checkpoint.
     pub(crate) fn restore(&mut self, kept: BTreeSet<u64>) {
         self.kept = kept;
     }

@@ -26,18 +26,18 @@ use crate::consumers::{
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Observers {
-    /// What has happened to the members, and where their jobs went.
+    /// The recent events of the group's members, including which member took over whose jobs.
     pub events: Events,
     /// The recent events of individual jobs, such as deliveries and timeouts.
     pub history: History,
     /// Statistics on the counts and durations of attempts.
     pub meter: Meter,
-    /// The answer to each delivery.
+    /// The workers' answers to recent deliveries.
     pub answered: RecentAnswers,
     pub dismissal: Dismissal,
 }
 
-/// A pending job, as the observers see it.
+/// The data of a pending job that the history and statistics need.
 #[derive(Clone, Copy)]
 pub(crate) struct ObservedJob<'a> {
     pub offset: u64,
@@ -63,8 +63,8 @@ impl Observers {
                     };
                     self.add_event(date_ms, event, [next, holder], offset);
                 }
-                // `Consumer::deliver` adds the step after the transition, because the step needs the number of the new
-                // attempt.
+                // Add no history event here. `Consumer::deliver` adds it after the transition, because the event needs
+                // the number of the new attempt.
                 return;
             }
             Transition::Acknowledged => StepKind::Acknowledged,
@@ -104,14 +104,14 @@ impl Observers {
                 self.note_unseen_timeout(seen, context);
                 StepKind::DeadLettered
             }
-            // Add no step here. Cancellations and losses reach the history through the ledger, which also knows the
-            // jobs that were never pending.
+            // Add no history event here. Cancellations and losses reach the history through the ledger (the counts of
+            // ended jobs), which also covers jobs that were never pending.
             _ => return,
         };
         self.add_step(step, seen, context);
     }
 
-    /// Adds a step to the history and the meter.
+    /// Adds an event of a job to the history and to the statistics in `meter`.
     pub(crate) fn add_step(
         &mut self,
         kind: StepKind,

@@ -31,13 +31,13 @@ pub(crate) type Schedule = PagedSet<(u64, u64)>;
 pub(crate) enum Wait {
     /// The job waits for its next delivery, which may go to any holder.
     Retry,
-    /// The job waits to be delivered to a holder that has no other job.
+    /// The job is isolated: it waits for a worker that has no other job.
     Alone,
     /// The job has had its last attempt, and waits for its dead letter to be stored.
     Letter,
     /// The job is cancelled or its record is deleted ([`Pending::fate`]). It ends when it becomes due.
     End,
-    /// The job runs without a holder ([`PendingPlace::Watched`]). Its attempt ends when it becomes due.
+    /// The job is running but has lost its worker ([`PendingPlace::Watched`]). Its attempt ends when it becomes due.
     Deadline,
     /// The job sleeps, and is woken when it becomes due.
     Sleep,
@@ -322,7 +322,8 @@ const FATES: [Option<EndReason>; 4] = [
     Some(EndReason::Purged),
     Some(EndReason::Lost),
 ];
-/// A flag in the byte that encodes a job's failure and fate. If it is set, the encoding also has the job's `terms`.
+/// A flag in the byte that encodes a job's `failure` and `fate` fields. If it is set, the encoding also has the job's
+/// `terms`.
 const HAS_TERMS: u8 = 32;
 /// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in
 /// those bits of its failure byte.

@@ -30,12 +30,13 @@ pub(super) struct Lane {
     /// field to 0 once its time has passed.
     pub deferred_until_ms: u64,
     pub opens_ms: u64,
-    /// The lane's next turn: `(virtual time, tie-breaker)`. See `rotation.rs`.
+    /// The lane's position in the delivery order: `(virtual time, tie-breaker)`. The lane with the lowest value
+    /// delivers next. See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// When the lane began to wait without a running job. `last_turn` is when the lane last had a turn, and
-    /// `earlier_turns` lists up to `weight - 1` turns before that. All three fields hold values of the counter
-    /// `LaneRotation::count`.
+    /// When the lane began to wait without a running job. The next two fields record when the lane delivered:
+    /// `last_turn` is its latest delivery, and `earlier_turns` lists up to `weight - 1` deliveries before that. All
+    /// three fields hold values of the counter `LaneRotation::count`.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -104,7 +105,8 @@ impl Lane {
         !self.settings.paused && self.places() > 0 && self.held_until_ms() == 0
     }
 
-    /// Returns the oldest of the lane's last `weight` turns, or 0 if the lane has had fewer turns.
+    /// Returns the oldest of the lane's last `weight` turns (one turn for each delivery), or 0 if the lane has had
+    /// fewer turns.
     pub(super) fn first_turn_of_round(&self) -> u64 {
         match usize::try_from(self.settings.weight - 1).unwrap_or(usize::MAX) {
             0 => self.last_turn,

@@ -51,7 +51,8 @@ pub(super) struct Lanes {
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
     /// The number of jobs in all backlogs.
     pub backlog: u64,
-    /// The lanes that the current change has edited. [`Self::flush`] reindexes them in `turns`.
+    /// The lanes that the current change has edited. [`Self::flush`] updates their positions in the delivery order
+    /// `turns`.
     pub changed: Vec<LaneId>,
 }
 
@@ -166,7 +167,8 @@ impl Lanes {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.follow(id, lane);
-                // An empty lane with a weight above 1 stays, so that its recent turns are remembered.
+                // Remove an empty lane only if its weight is 1. A lane with a higher weight must remember its recent
+                // turns.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
                     self.remove(id);
                 }

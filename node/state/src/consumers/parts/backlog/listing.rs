@@ -78,7 +78,7 @@ impl Backlog {
                 .and_modify(|count| *count -= 1);
         }
         // Find the lanes that have a job whose retry is due. Look in `pending` for them, because a due job is not moved
-        // to its lane until a worker has room.
+        // to its lane until a worker has free capacity.
         let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
             .into_iter()
             .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));

@@ -21,11 +21,11 @@ pub(super) struct Lock {
     pub from: u64,
     /// Whether a pending job holds the lock. Otherwise the key is *ready*, and `from` is the offset of its next record.
     pub is_taken: bool,
-    /// Whether the search has skipped a record of this key because the key was locked. If so, `from` is the offset of
-    /// the first skipped record.
+    /// Whether the consumer's cursor has skipped a record of this key because the key was locked. If so, `from` is the
+    /// offset of the first skipped record.
     pub has_passed: bool,
-    /// The number of this key's records that the search has skipped, as of the lock's last change. Always 0 before log
-    /// format 4.
+    /// The number of this key's records that the consumer's cursor has skipped, as of the lock's last change. Always 0
+    /// before log format 4.
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
@@ -48,7 +48,8 @@ pub(super) struct Locks {
     /// strings.
     by_key: Paged<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
-    /// `(offset of the first skipped record, key)` for each key that has records which the search has skipped.
+    /// `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped because
+    /// the key was locked.
     passed: PagedSet<(u64, Arc<str>)>,
     passed_sum: u64,
 }
@@ -86,7 +87,8 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns `(offset of the first skipped record, key)` for each key that has records which the search has skipped.
+    /// Returns `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped
+    /// because the key was locked.
     pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -118,7 +120,7 @@ impl Locks {
         self.ready.iter()
     }
 
-    /// Returns the first ready key whose next record is at `offset` or later.
+    /// Returns the first ready (unlocked) key whose next record is at `offset` or later.
     pub(super) fn ready_from(&self, offset: u64) -> Option<&(u64, Arc<str>)> {
         self.ready.range((offset, Arc::default())..).next()
     }
@@ -136,7 +138,7 @@ impl Locks {
         Some(&mut self.by_key.get_mut(&HashedKey::of(key))?.queued)
     }
 
-    /// Returns the sum of [`Lock::passed_count`].
+    /// Returns the total number of skipped records: the sum of [`Lock::passed_count`] over all keys.
     pub(super) fn passed_sum(&self) -> u64 {
         self.passed_sum
     }
@@ -213,7 +215,7 @@ impl<'a> SkippedKeys<'a> {
             *steps += all.len();
             locked - locked_from(end) == count(next..end)
         };
-        // An exponential search, and then a binary one, finds the first record of another key.
+        // Find the first record of another key with an exponential search, followed by a binary search.
         let (mut end, mut distance) = (next, shortest as u64);
         while end < last && is_locked_up_to((end + distance).min(last)) {
             (end, distance) = ((end + distance).min(last), distance * 2);

@@ -38,8 +38,8 @@ impl Backlog {
         lock.map_or([from; _], Lock::starts)
     }
 
-    /// Returns `(priority, offsets)` for each priority. The range `offsets` contains the passed records of `key` with
-    /// that priority.
+    /// Returns `(priority, offsets)` for each priority. The range `offsets` contains the records of `key` with that
+    /// priority that were skipped while the key was locked.
     fn passed_ranges(
         &self,
         key: &str,
@@ -56,8 +56,8 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// `starts` has one offset for each priority. Advances each offset to the first passed record of `key` that has
-    /// this priority and is not cancelled. Returns the lowest offset found.
+    /// Advances each offset in `starts`, which has one offset per priority. The new offset is that of the first skipped
+    /// record of `key` that has this priority and is not cancelled. Returns the lowest offset found.
     fn advance_starts(&self, key: &str, starts: &mut OffsetsByPriority, source: Source<'_>) -> Option<u64> {
         let firsts = self
             .passed_ranges(key, *starts, source)
@@ -95,7 +95,7 @@ impl Backlog {
     /// Notes that the search has skipped the record of `key` at `offset`. If the key has no lock yet, creates one and
     /// marks it as taken, because the current plan is about to deliver an earlier record of the key.
     pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
-        // Keep the lowest passed offset. Each priority has its own cursor, so a later record may have been passed
+        // Keep the lowest skipped offset. Each priority has its own cursor, so a later record may have been skipped
         // first.
         if self
             .locks
@@ -190,8 +190,8 @@ impl Backlog {
         self.pass_lock(key, source)
     }
 
-    /// Puts the job at `offset` among the jobs that wait for the lock of `key`, even if the job has held that lock so
-    /// far. If `is_running` is set, the job continues its attempt *out of turn*, that is, without the lock.
+    /// Adds the job at `offset` to the wait queue of the lock of `key`, even if the job has held that lock so far. If
+    /// `is_running` is set, the job continues its current attempt without the lock (*out of turn*).
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -203,8 +203,8 @@ impl Backlog {
         self.out_of_turn.contains(&offset)
     }
 
-    /// Notes that a job has stopped running out of turn (without its key's lock). If no other job of the key runs that
-    /// way, hands the lock on and returns the offset of its new owner.
+    /// Records that a job has stopped running without its key's lock. If it was the key's last such job, gives the lock
+    /// to the next job and returns that job's offset.
     pub(crate) fn end_run_out_of_turn(
         &mut self,
         key: &Arc<str>,
@@ -225,7 +225,7 @@ impl Backlog {
         next
     }
 
-    /// Unlocks a key that has no pending job, so that its next passed record can be delivered. Deletes the lock if
+    /// Unlocks a key that has no pending job, so that its next skipped record can be delivered. Deletes the lock if
     /// there is no such record.
     pub(crate) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
         if let Some(lock) = self
@@ -269,7 +269,7 @@ impl Backlog {
             .sum()
     }
 
-    /// Brings [`Lock::passed_count`] up to date.
+    /// Recounts the skipped records of `key`, and stores the result in [`Lock::passed_count`].
     pub(super) fn count_passed(&mut self, key: &Arc<str>, source: Source<'_>) {
         if let Some(from) = self
             .locks
@@ -282,15 +282,16 @@ impl Backlog {
         }
     }
 
-    /// Initializes `Lock::passed_count` for all keys. Called when the consumer gets its ledger.
+    /// Initializes `Lock::passed_count` for all keys. Called when the consumer starts to count its jobs by state (gets
+    /// its ledger).
     pub(crate) fn count_all_passed(&mut self, source: Source<'_>) {
         for (_, key) in self.locks.passed().cloned().collect::<Vec<_>>() {
             self.count_passed(&key, source);
         }
     }
 
-    /// Counts the records that the search has passed, including cancelled records. Also returns the lowest offset that still
-    /// waits.
+    /// Counts the records that were skipped because their key was locked, including cancelled records. Also returns the
+    /// lowest offset that still waits.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = self.waiting_in_lanes(source);
         if self.format_rules.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
@@ -321,7 +322,7 @@ impl Backlog {
             .fold(self.position(source), u64::min)
     }
 
-    /// Returns the keys that have passed records, as `(first passed offset, key)`, and the number of such keys.
+    /// Returns the keys that have skipped records, as `(first skipped offset, key)`, and the number of such keys.
     pub(crate) fn passed_keys(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
         (self.locks.passed(), self.locks.passed_count())
     }

@@ -137,8 +137,9 @@ impl Backlog {
         self.lanes().get(id).is_open()
     }
 
-    /// Reserves a lane for an isolated job, or ends the reservation if `reserves` is false. The isolated job waits for
-    /// an idle member. Without the reservation, other jobs could keep using up the lane's limits meanwhile.
+    /// Reserves a lane for an isolated job (one that must run alone on a worker), or ends the reservation if `reserves`
+    /// is false. While the job waits for an idle member, the reservation keeps other jobs from using up the lane's
+    /// limits.
     pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
         let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
             return;
@@ -148,8 +149,9 @@ impl Backlog {
         }
     }
 
-    /// Returns whether `lane` is barred from starting new jobs. It is barred if the consumer has reached its limit of
-    /// retrying jobs, and the lane has at least the average number among the lanes with retrying jobs.
+    /// Returns whether `lane` may not start new jobs because of its retries. That requires two things: the consumer has
+    /// reached its limit of retrying jobs, and this lane has at least the average number of retrying jobs. The average
+    /// is taken over the lanes that have any.
     pub(super) fn has_most_retries(&self, lane: &Lane, room: LaneRoom) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }

@@ -14,7 +14,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// What a consumer would do next.
+/// The deliveries and other changes that a consumer would make next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The records to deliver.
@@ -35,10 +35,10 @@ pub struct Plan {
     pub(crate) must_apply: bool,
     /// The unlocked keys that have nothing left to deliver, because their waiting records were deleted.
     emptied: Vec<Arc<str>>,
-    /// Maps each locked key that the search has passed to the offset of its first passed record.
+    /// Maps each locked key whose records the search has skipped to the offset of the first skipped record.
     passed: BTreeMap<Arc<str>, u64>,
     pub(crate) bytes: u64,
-    /// The number of jobs that the search has reached, whether it delivers or passes them.
+    /// The number of jobs that the search has reached, whether it delivers or skips them.
     selected: u64,
     /// The offset of the search after the plan is applied.
     pub next: u64,
@@ -145,8 +145,8 @@ impl Backlog {
         }
     }
 
-    /// Advances the search to `plan.next`, and notes the passed keys. The backlog must not have changed since `plan`
-    /// was made.
+    /// Advances the cursor to `plan.next`, and records the locked keys whose records the plan has skipped. The backlog
+    /// must not have changed since `plan` was made.
     pub(crate) fn follow_search(&mut self, plan: &Plan, source: Source<'_>) {
         self.next = plan.next;
         self.found += plan.selected.cast_signed();

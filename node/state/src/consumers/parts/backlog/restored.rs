@@ -148,8 +148,8 @@ impl Backlog {
         }
     }
 
-    /// The inverse of [`Self::depart`]. Returns `None` if the jobs do not fit this group, for example because its
-    /// attempt limit or its lanes differ.
+    /// Takes over the key locks in `arrived`, and returns its pending jobs. The inverse of [`Self::depart`]. Returns
+    /// `None` if the jobs do not fit this group, for example because its attempt limit or its lanes differ.
     pub(crate) fn receive(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
         let fits = arrived.max_attempts == self.definition.max_deliveries()
             && self.out_of_turn.is_empty()

@@ -71,7 +71,7 @@ impl Lanes {
         }
     }
 
-    /// Notes that a lane has had its turn.
+    /// Records that the lane `id` has delivered a job, and moves the lane back in the delivery order.
     pub(super) fn pass_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
         // This lane may have been served ahead of its turn. So do not advance the virtual clock beyond the earliest

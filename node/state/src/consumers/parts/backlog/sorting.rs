@@ -154,7 +154,8 @@ impl Backlog {
             .map(|lanes| (lanes.parts, lanes.sorting.indexed_to))
     }
 
-    /// Returns when the consumer must be woken to continue sorting or to review its lanes. 0 means at once.
+    /// Returns when the consumer must be woken to continue sorting jobs into lanes, or to recount its lanes. 0 means at
+    /// once.
     pub(crate) fn lanes_wake_ms(&self) -> Option<u64> {
         let sorting = &self.lanes.as_ref()?.sorting;
         if sorting.is_behind {
@@ -164,7 +165,7 @@ impl Backlog {
         }
     }
 
-    /// Returns whether the lanes need sorting or a review after the topic has changed. `end` is the topic's next
+    /// Returns whether the lanes need sorting or a recount after the topic has changed. `end` is the topic's next
     /// offset.
     pub(crate) fn lanes_have_news(&self, end: u64) -> bool {
         self.needs_review()
@@ -433,8 +434,8 @@ impl Backlog {
         }
     }
 
-    /// Adds a job to its lane. Returns false if the limit of lanes prevents creating that lane. The search then stops
-    /// at the job.
+    /// Adds a job to its lane. Returns false if the limit of lanes prevents creating that lane. Sorting then stops at
+    /// this job.
     fn sort_job(&mut self, offset: u64, key: Option<&str>, priority: i8, source: Source<'_>) -> bool {
         let lanes = self.lanes_mut();
         if let Some(id) = lanes.open(key) {
@@ -498,14 +499,15 @@ impl Backlog {
         None
     }
 
-    /// Returns whether a review must be scheduled: none is scheduled yet, and the lanes may refer to deleted records.
+    /// Returns whether a recount of the lanes must be scheduled: none is scheduled yet, and the lanes may refer to
+    /// deleted records.
     fn needs_review(&self) -> bool {
         let lanes = self.lanes();
         lanes.sorting.review.is_none()
             && (lanes.backlog > 0 || self.locks.first_ready().is_some() || !lanes.sorting.earlier.is_empty())
     }
 
-    /// Called after each log entry. Sorts new records into their lanes, and runs or schedules a review of the lanes.
+    /// Called after each log entry. Sorts new records into their lanes, and runs or schedules a recount of the lanes.
     /// `has_changed` says whether the entry has changed the topic. The topic's lane index covers the offsets below
     /// `indexed_to`.
     pub(crate) fn advance_lanes(

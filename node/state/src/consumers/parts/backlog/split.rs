@@ -35,7 +35,8 @@ pub(super) struct LaneSorting {
     pub unsorted: i64,
     /// Whether `unsorted` was counted with an earlier filter.
     pub has_new_filter: bool,
-    /// The lanes' offsets in earlier splits. There is at most one element for each value of the setting `lanes`.
+    /// The offsets that the lanes had reached under earlier values of the setting `lanes`. There is at most one element
+    /// for each value.
     pub earlier: Vec<OffsetsBeforeSplit>,
     /// A lower bound for the offsets of all jobs in the lanes' backlogs.
     pub low: u64,
@@ -43,7 +44,7 @@ pub(super) struct LaneSorting {
     pub review: Option<(u64, LaneId)>,
 }
 
-/// The offsets that the lanes had reached when the split changed.
+/// The offsets that the lanes had reached when the setting `lanes` changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OffsetsBeforeSplit {
     pub parts: u64,
@@ -70,8 +71,8 @@ impl OffsetsBeforeSplit {
 }
 
 impl LaneSorting {
-    /// Returns how far the lane of `key` had advanced for `priority` under earlier splits: the highest offset, or 0 if
-    /// there is none.
+    /// Returns how far the lane of `key` had advanced for `priority` under earlier values of the setting `lanes`: the
+    /// highest offset, or 0 if there is none.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier

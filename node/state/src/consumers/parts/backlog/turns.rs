@@ -14,14 +14,17 @@ type Order = PagedSet<((u64, u64), LaneId)>;
 pub(super) struct LaneRotation {
     /// The virtual time of the last delivery.
     pub time: u64,
-    /// The number of turns given so far. It breaks ties between turns with the same time.
+    /// The number of turns given out so far. A turn is a lane's position in the delivery order, and this counter breaks
+    /// ties between turns with the same time.
     pub count: u64,
 
-    /// Whether delivered jobs belong to holders. True for a group, and false for a NATS consumer.
+    /// Whether delivered jobs are assigned to holders (members or pulls). True for a group, and false for a NATS
+    /// consumer.
     pub has_holders: bool,
-    /// The lanes that may start a job and are within their shares, sorted by their next turn.
+    /// The lanes that may start a job and run no more than their fair share of jobs, in delivery order.
     pub next: Order,
-    /// The lanes that may start a job but exceed their shares, sorted by running jobs divided by weight.
+    /// The lanes that may start a job but run more than their fair share of jobs, sorted by running jobs divided by
+    /// weight.
     pub above_share: Order,
     /// The lanes in `next` or `above_share` that have a due retry, sorted by their next turn.
     with_due: Order,

@@ -72,7 +72,8 @@ impl RecentAnswers {
     }
 
     fn note(&mut self, delivery: u64, answer: LastAnswer) {
-        // Replace any earlier answer. A receipt stays current for a while after a nack, so a delivery can have two answers.
+        // Replace any earlier answer. A receipt stays valid for a while after a nack, so a delivery can have two
+        // answers.
         if let Some((first, last, earlier)) = self.range_of(delivery) {
             self.ranges.remove(&first);
             let parts = [(first, delivery - 1), (delivery + 1, last)].into_iter();

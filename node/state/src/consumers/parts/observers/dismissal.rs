@@ -20,8 +20,8 @@ pub(crate) struct Dismissal {
 wiber_protocol::wire! { Compact: struct Dismissal { harms, until_ms, lost, exhausted } }
 
 impl Dismissal {
-    /// Dismisses `harms`. `lost` and `exhausted` are the consumer's current counts of lost jobs and of jobs that have
-    /// used up their attempts.
+    /// Dismisses the warnings in `harms`. `lost` and `exhausted` are the consumer's current counts of lost jobs and of
+    /// jobs that have used up their attempts.
     pub(crate) fn new(harms: &[Harm], lost: u64, exhausted: u64, date_ms: u64) -> Self {
         let known = Harm::ALL.into_iter().map(|(_, harm)| harm);
         Self {
@@ -37,8 +37,8 @@ impl Dismissal {
         self.lost = 0;
     }
 
-    /// Returns the harms that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that are not
-    /// dismissed.
+    /// Returns the warnings that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that
+    /// are not dismissed.
     pub(crate) fn in_effect(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         let holds = |harm: &Harm| match harm {
             Harm::Lost => lost <= self.lost,

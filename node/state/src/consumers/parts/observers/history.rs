@@ -263,7 +263,7 @@ impl History {
         steps.into_iter().map(shown).collect()
     }
 
-    /// Returns the cluster time of the newest step that was forgotten.
+    /// Returns the cluster time of the newest event that was dropped from the history.
     pub(crate) fn forgotten_until_ms(&self) -> Option<u64> {
         self.forgotten_until_ms
     }
