@@ -18,8 +18,8 @@ pub struct Timings {
     /// been silent for `election_timeout_max` plus that timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// Another voter may ask whether this node has lost the leader, too. This node waits up to this long to notice the
-    /// loss before it answers "no".
+    /// When another voter asks whether this node has also lost the leader, this node waits up to this long to notice
+    /// the loss before it answers "no".
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
@@ -121,8 +121,8 @@ static WAN: Timings = Timings {
 };
 
 impl Timings {
-    /// Returns how long the leader keeps an advance request: a node's request for a NATS consumer's messages that do
-    /// not exist yet (see `write/advances.rs`).
+    /// Returns how long the leader keeps an advance request. An advance request is a node's request for a NATS
+    /// consumer's next messages, made before these messages exist (see `write/advances.rs`).
     pub fn advance(&self) -> Duration {
         self.read_index / 2
     }
@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn three_cities_with_slow_disks_fit_into_the_wan_timings() {
         let (round_trip, flush) = (ms(300), ms(400));
-        // The node finishes one flush and does another before it answers.
+        // The time until a vote is answered includes two flushes: the voter finishes a running flush, and then does
+        // another before it answers.
         let answer = round_trip + 2 * flush;
         assert!(!WAN.is_far(round_trip) && !WAN.is_slow(flush));
         assert!(answer < WAN.election_timeout_min);
@@ -198,7 +199,8 @@ mod tests {
         }
     }
 
-    /// These were measured: with such round trips a leader served nobody, and with such flushes there was no leader.
+    /// The slow values come from measurements: with such round trips, a leader served no client, and with such flushes,
+    /// no leader was elected.
     #[test]
     fn what_is_too_slow_for_the_lan_timings_is_noticed() {
         assert!(LAN.is_far(ms(90)) && LAN.is_slow(ms(240)));

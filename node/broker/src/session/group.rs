@@ -46,8 +46,8 @@ impl Membership {
         true
     }
 
-    /// Makes this node keep extending the deadline of each of the member's records, for at most `longest` per record.
-    /// Returns `false` if the log format is too old for that.
+    /// Makes this node keep extending the deadline of each record that the member holds, for at most `longest` per
+    /// record. Returns `false` if the log format is too old for such extensions.
     pub fn hold(&mut self, longest: Duration) -> bool {
         let MembershipKind::Member(membership) = &mut self.0 else {
             return false;
@@ -56,22 +56,24 @@ impl Membership {
         true
     }
 
-    /// Notes a sign of life of the member's client.
+    /// Records that the member's client has sent a ping, which shows that it is alive.
     pub fn note_ping(&self) {
         if let MembershipKind::Member(membership) = &self.0 {
             membership.note_ping();
         }
     }
 
-    /// Notes that the worker has received all records that were sent so far. Returns whether this node extends their
+    /// Records that the worker has received all records that were sent so far. Returns whether this node extends their
     /// deadlines on the worker's behalf.
     pub fn note_taken(&self) -> bool {
         matches!(&self.0, MembershipKind::Member(membership) if membership.note_taken())
     }
 
-    /// Stops further deliveries to the member, and gives the group back the records that were delivered after the
-    /// receipt `after`. If `after` is `None`, gives back all records. These delivery attempts do not count. Returns
-    /// `false` if the log format is too old, or if the receipt belongs to another group.
+    /// Stops further deliveries to the member, and returns to the group the records that were delivered after the
+    /// receipt `after`. If `after` is `None`, returns all of the member's records. The deliveries of the returned
+    /// records do not count as attempts.
+    ///
+    /// The result is `false` if the log format is too old, or if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
             MembershipKind::Member(membership) => membership.stop(after),
@@ -79,7 +81,8 @@ impl Membership {
         }
     }
 
-    /// Leaves the group, but the worker keeps its records until their deadlines. That needs log format 3.
+    /// Leaves the group, but lets the worker keep its records until their deadlines. Keeping the records needs log
+    /// format 3.
     pub fn detach(self) {
         if let MembershipKind::Member(membership) = self.0 {
             membership.detach();
@@ -152,8 +155,8 @@ impl Session {
         result
     }
 
-    /// Redrives the selected dead letters, or drops them if `redrives` is false. Only letters with offsets in the range
-    /// `within` are affected.
+    /// Redrives (delivers again) the selected dead letters, or drops them if `redrives` is false. Only dead letters
+    /// with offsets in the range `within` are affected.
     pub async fn settle(
         &self,
         key: &Key,
@@ -183,7 +186,8 @@ impl Session {
         result
     }
 
-    /// Returns which answer to the delivery `receipt` has taken effect. This is a strong read.
+    /// Returns which of a worker's answers (such as an acknowledgement) to the delivery `receipt` has taken effect.
+    /// This is a strong read.
     pub async fn last_answer(&self, key: &Key, receipt: &str) -> Result<LastAnswer, AccessError> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.strong_replica().await?;
@@ -208,8 +212,8 @@ impl Session {
     /// the result is `None`, `pull` submits the request itself and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.replica_for(key, false).await.ok()?;
-        // Do not overtake the members' uncommitted changes: a job that a member has just given back must be delivered
-        // first.
+        // Do not begin the pull while this node's members have uncommitted changes. A job that a member has just given
+        // back must be delivered first, and the pull would overtake that job.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
@@ -250,7 +254,8 @@ impl Session {
             entry.describe(&audit::listed(&changes.values()));
         };
         let joined = self.requests().join(&replica, joining, own, begin).await;
-        // A failed join may already have changed the settings, so its audit outcome is unknown.
+        // Audit a failed join with the outcome `Unknown`, because the join may already have changed the group's
+        // settings.
         if let Some(entry) = entry {
             entry.end(if joined.is_ok() {
                 Outcome::Done(None)

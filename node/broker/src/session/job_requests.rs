@@ -79,9 +79,9 @@ impl Session {
                 answer.id = kept;
                 (Some(serial), true)
             }
-            // Both cases answer with the request's own id. For `Kept`, this node does not know the existing job's id,
-            // but the request's id also finds that job. `Duplicate` means that the enqueue is part of a repeated
-            // finish.
+            // In both cases, answer with the id from the request. For `Kept`, this node does not know the existing
+            // job's id, but a lookup by the request's id finds the same job. `Duplicate` means that the enqueue is part
+            // of a repeated finish (an acknowledgement with further messages).
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -143,7 +143,8 @@ impl Session {
         let Some(mut view) = replica.find_job(queue, job).await? else {
             return Ok(None);
         };
-        // A job from before log format 5 has its id only in its message.
+        // Load the job's message if the id is missing. A job from before log format 5 stores its id only in its
+        // message.
         if view.details.id.is_empty() {
             let loaded = replica
                 .load_jobs(queue, vec![view.clone()], DetailLevel::End)
@@ -249,15 +250,16 @@ impl Session {
             filter.state.map_or("any", JobStatus::word)
         ));
         let steer = async {
-            // A filter with only a unique name identifies a job, just like an id. So the job's owner may cancel the job with
-            // such a filter.
+            // Treat a filter that has only a unique name like a job id, because it identifies a single job. The job's
+            // owner may then cancel the job with this filter.
             let mut only_name = JobFilter::default();
             only_name.unique = Some(filter.unique.clone().unwrap_or_default());
             let owners_may = steering == Steering::Cancel && *filter == only_name;
             let of_others = self
                 .right_or_ownership(SubjectUse::manage(queue, None), owners_may)
                 .await?;
-            // A search by text or error needs the right to read, because its count reveals what the jobs contain.
+            // Require the right to read for a search by text or error, because the number of matches reveals what the
+            // jobs contain.
             if filter.find.is_some() || filter.kind.is_some() {
                 self.authorize(SubjectUse::read(queue, None)).await?;
             }
@@ -360,9 +362,12 @@ impl Session {
         exists.then_some(replica).ok_or(NO_QUEUE)
     }
 
-    /// Checks whether the user has the right described by `used`, and returns `None` if so. A missing right is an
-    /// error, with one exception: if `owners_may` is set and the user may publish, returns `Some(refusal)`. The caller
-    /// must then allow access to the user's own jobs, and return `refusal` for all other jobs.
+    /// Checks whether the user has the right described by `used`.
+    ///
+    /// - Returns `None` if the user has the right.
+    /// - Returns `Some(refusal)` if the right is missing, but `owners_may` is set and the user may publish. The caller
+    ///   must then allow access to the user's own jobs, and return `refusal` for all other jobs.
+    /// - Otherwise returns an error.
     pub(super) async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,

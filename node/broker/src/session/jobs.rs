@@ -49,9 +49,9 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // A declaration that changes no setting normally needs no commit. But the queue also remembers what
-            // application code last declared, because that affects later declarations. If this declaration differs from
-            // the remembered one (`has_news`), commit it, provided that the user may manage the queue.
+            // Skip the commit if the declaration changes no setting, with one exception. The queue remembers what
+            // application code last declared, because that affects later declarations. So commit a declaration that
+            // differs from the remembered one (`has_news`), if the user may manage the queue.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {
@@ -96,7 +96,7 @@ impl Session {
     }
 
     /// Counts and lists the jobs of a group, with a strong read. If no group has the name in `key`, the NATS consumer
-    /// of that name is used. The methods below do the same.
+    /// of that name is used. The methods below resolve `key` in the same way.
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.broker.serving().map_err(AccessError::from)?;
@@ -164,7 +164,7 @@ impl Session {
         result
     }
 
-    /// Makes retrying jobs due now. Returns how many jobs were affected.
+    /// Ends the retry delay of the selected jobs, so that they can run now. Returns how many jobs were affected.
     pub async fn run_jobs(&self, key: &Key, jobs: JobsToRun) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("run jobs", key);
         entry.describe(&match &jobs {

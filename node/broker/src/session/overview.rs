@@ -21,7 +21,7 @@ use crate::{
 
 /// How long a request waits for a majority to confirm that this node is up to date.
 const CONFIRMATION: Duration = Duration::from_millis(500);
-/// A listing visits about this many consumers and holders before it releases the state's lock.
+/// A listing releases the state's lock after visiting about this many consumers and holders (group members and pulls).
 const STEP: usize = 512;
 /// No more queues are added to a page of figures once it holds this many job names.
 const PAGE_NAMES: usize = 32;
@@ -41,8 +41,8 @@ impl Session {
         let (replica, is_stale) = self.newest_replica().await?;
         let _room = account.room_for_answer(0).await;
         let (mut seats, left_out) = self.seats(&replica, queue, name).await;
-        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, divided among the holders. Visit the holders
-        // with few jobs first, so that their unused share goes to the busier holders.
+        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, divided among the holders (group members and
+        // pulls). Visit the holders with few jobs first, so that their unused share goes to the busier holders.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {

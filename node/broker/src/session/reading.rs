@@ -47,8 +47,8 @@ impl From<StartError> for ReadError {
     }
 }
 
-/// The offsets that are reported at the end of a read. `high_watermark` and `log_start_offset` date from when the first
-/// record was selected. The next read continues at `next_offset`.
+/// The offsets that are reported at the end of a read. `high_watermark` and `log_start_offset` are the topic's values
+/// at the time when the read selected its first record. The next read continues at `next_offset`.
 #[derive(Clone, Copy)]
 pub struct ReadEnd {
     pub high_watermark: u64,
@@ -181,7 +181,7 @@ impl Session {
         Ok(replica)
     }
 
-    /// Returns the replica once it is current enough to read the topics that `is_read` selects.
+    /// Returns the replica once it has applied enough of the log for a read of the topics that `is_read` selects.
     pub(super) async fn replica_with(
         &self,
         consistency: Consistency,

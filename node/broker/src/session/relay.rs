@@ -1,5 +1,6 @@
-//! Passes texts between the connections of this node, without the log. Gateways exchange presence and typing in this way. Each
-//! gateway connects to every node, so nodes need not pass the texts on to each other.
+//! Passes short texts between the connections of this node, bypassing the log. Gateways use this relay to tell each
+//! other which users are online or typing. Each gateway connects to every node, so nodes need not pass the texts on to
+//! each other.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl Session {
     pub fn relay(&self, text: String) -> Result<(), AccessError> {
         self.rights.check_topic(TopicRight::Publish, ">")?;
         if let Some(relay) = self.broker.relay.get() {
-            // An error only means that nobody listens.
+            // Ignore an error, which only means that there is no listener.
             drop(relay.send((self.relay_id(), text)));
         }
         Ok(())

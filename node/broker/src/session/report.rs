@@ -64,7 +64,7 @@ impl Report {
         self.0.broker.source.status_with_all_topics()
     }
 
-    /// Returns the groups in trouble, as of some seconds ago.
+    /// Returns the consumer groups that have problems. The findings may be a few seconds old.
     pub fn troubles(&self) -> Arc<Findings> {
         self.0.broker.troubles.lock().clone()
     }

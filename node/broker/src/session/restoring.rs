@@ -21,7 +21,7 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS, PublishResult},
 };
 
-/// Why a request of a restore was not carried out.
+/// Why the node did not carry out a restore request.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("{0}")]

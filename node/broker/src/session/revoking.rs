@@ -25,11 +25,11 @@ pub enum RevokeError {
 }
 
 impl Session {
-    /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if it already has
-    /// a name.
+    /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if the
+    /// connection already has a name.
     ///
-    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. A client that supplies none must
-    /// wait for the reply to this request before it sends a change.
+    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. If the client supplies no index,
+    /// the client must wait for the reply to this request before it sends a change.
     pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
         let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
         let sender = Sender {
@@ -94,7 +94,7 @@ impl Session {
         self.memory.sender.get().copied()
     }
 
-    /// Commits records with this session's sender.
+    /// Commits records, marked with the name of this session's connection (its `Sender`).
     pub(super) async fn commit(&self, mut records: Vec<Record>, route: Route) -> PublishResult {
         for record in &mut records {
             record.sender = self.sender();

@@ -1,7 +1,7 @@
-//! Declares, lists, steers and deletes schedules. This file has the steps that the requests share.
+//! Declares, lists, pauses, runs and deletes schedules. This file has the steps that all these requests share.
 //!
-//! A schedule keeps publishing after the user who declared it is gone. Declaring one therefore requires the right to
-//! manage the topic, in addition to the right to publish the message.
+//! A schedule keeps publishing after the user who declared it is gone. Declaring a schedule therefore requires the
+//! right to manage the topic, in addition to the right to publish the message.
 
 mod declaring;
 mod error;
@@ -24,7 +24,7 @@ pub use self::error::ScheduleError;
 use super::{AccessError, Session};
 use crate::{broker::Route, replica::Replica, rights::SubjectUse, write::PublishResult};
 
-/// How long a declaration waits for the clock of a node that has just started.
+/// How long a request to declare a schedule waits for the clock of a newly started node to be synchronised.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {

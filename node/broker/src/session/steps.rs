@@ -38,8 +38,9 @@ fn expired(expiry: Expiry) -> GroupRefusal {
 }
 
 impl Session {
-    /// Looks up the job given by the parameter `of`, and calls `read` with the job's serial. If `of` is a receipt, it
-    /// is checked under the same state lock as `read`, so the job cannot be deleted in between.
+    /// Looks up the job that the parameter `of` identifies, and calls `read` with the job's serial (its internal
+    /// number). If `of` is a receipt, the receipt is checked under the same state lock as `read` runs, so the job
+    /// cannot be deleted in between.
     async fn read_job<T>(
         &self,
         queue: &str,
@@ -106,8 +107,8 @@ impl Session {
             .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
             .await?;
         for (at, offset) in notes {
-            // If the note is missing, the job was deleted a moment ago. Fail then, because a missing value must not
-            // look like an empty value.
+            // Fail if the record with the step's value (its note) is missing, which means that the job was just
+            // deleted. A missing value must not look like an empty value.
             let (step, note) = (
                 &mut page.steps[at],
                 &loaded.get(&offset).ok_or(FetchError::Incomplete)?.record,
@@ -118,7 +119,8 @@ impl Session {
         Ok(Some(page))
     }
 
-    /// Returns a page of a join's children, or `None` for an unknown job or join.
+    /// Returns a page of the child jobs in a join (the children that one call of a parent job has listed). Returns
+    /// `None` for an unknown job or join.
     pub async fn children(
         &self,
         queue: &str,
@@ -204,7 +206,7 @@ impl Session {
     }
 }
 
-/// Says why the result or the error of an ended child cannot be shown.
+/// Marks `child`, an ended child job, as having no result or error to show. `cause` is the reason.
 fn lacks_result(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
     child.error = (child.state == JobStatus::Dead).then(|| format!("its error is unknown: {cause}"));

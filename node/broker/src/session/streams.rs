@@ -1,4 +1,4 @@
-//! What a user does with NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
+//! A user's operations on NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
 //!
 //! [`Session::streams`] confirms that this node has caught up with the leader. [`Streams`] then opens a stream after
 //! checking one right, and each method of the stream checks any further rights that it needs. Changes go through
@@ -46,7 +46,7 @@ pub use crate::{replica::leader::Follower, timings::LEADER_TIMEOUT};
 pub struct Streams {
     session: Session,
     replica: Arc<Replica>,
-    /// The node has applied everything that was committed before this time.
+    /// This node has applied everything that was committed before this instant.
     as_of: Instant,
 }
 
@@ -194,7 +194,8 @@ impl Stream<'_> {
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
             [refusal] => return Err(self.session.refusal(self.name, refusal)),
         };
-        // The change is committed. So report a failed wait as an unknown result, not as a request that was refused.
+        // If the wait below fails, report an unknown result rather than a refusal, because the change is already
+        // committed.
         let applied = broker.current(Instant::now() + LEADER_TIMEOUT).await;
         applied.map(|_| removed).map_err(|_| ApiError::UNKNOWN_RESULT)
     }

@@ -101,7 +101,8 @@ pub struct Writer {
     /// The time at which the first record was added. All records of the submission get this publish time.
     moment: Option<Moment>,
     /// Whether each request must be submitted separately. Set if the disks were full when the first record was added.
-    /// The leader refuses a submission as a whole, so a refused publish would otherwise also fail an acknowledgement.
+    /// The leader refuses a submission as a whole, so otherwise a refused publish would also fail an acknowledgement in
+    /// the same submission.
     goes_alone: bool,
 }
 

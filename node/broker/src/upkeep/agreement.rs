@@ -28,8 +28,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
 const QUIET_PERIODS: u32 = 5;
-/// Voters with an older release cannot report their `cluster.yaml`. For this long after its start, a node waits for
-/// their upgrade before it shortens the retention without their answers. A longer wait could fill the disks.
+/// How long after its start a node waits for the upgrade of voters that run an older release. Such voters cannot report
+/// their `cluster.yaml`. After this time, the node shortens the retention without their answers, because a longer wait
+/// could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_MS: u64 = 86_400_000;
@@ -86,7 +87,8 @@ impl Replica {
         self.apply_files()
     }
 
-    /// Asks a member for its `cluster.yaml`. Notes nothing if the member does not answer, so that its last answer expires.
+    /// Asks a member for its `cluster.yaml`, and stores the answer. If the member does not answer, nothing is stored,
+    /// so its previous answer eventually expires.
     async fn ask_for_file(&self, id: RaftId, member: &Member) -> Option<()> {
         let (agreement, link) = (self.agreement(), self.links.get(member)?);
         let file = if link.connected()?.frames() < CONFIGURATION_FRAMES {
@@ -135,8 +137,8 @@ impl Replica {
         let voice = |id| voices.get(id).cloned().unwrap_or(MemberConfig::Silent);
         let sets = membership.voter_sets.iter();
         let mut sets: Vec<Vec<MemberConfig>> = sets.map(|set| set.iter().map(voice).collect()).collect();
-        // After a restore, the first node is the only voter. Its `cluster.yaml` alone must not decide the retention and
-        // limits, because other nodes are about to join.
+        // Also count the nodes that a restored cluster still waits for. After a restore, the first node is the only
+        // voter, and its `cluster.yaml` alone must not decide the retention and limits.
         let identity = &self.log_format.local.identity;
         if identity.awaits_any()
             && self.agreement().continues_log
@@ -183,9 +185,11 @@ impl Replica {
         poll.decide(policy, limits, max_ended_jobs)
     }
 
-    /// Returns whether this node's `cluster.yaml` may be outdated. The file is suspect if this node is the only voter
-    /// of a restored or forced cluster, and the file does not name the new `cluster_id` yet. Always false before
-    /// `POLICY_FORMAT`, because the log then stores no retention to use instead.
+    /// Returns whether this node's `cluster.yaml` may be outdated. That is the case if this node is the only voter of a
+    /// restored or forced cluster, and the file does not name the new `cluster_id` yet.
+    ///
+    /// Always returns false before `POLICY_FORMAT`, because the log then stores no retention that could be used instead
+    /// of the file's.
     fn may_have_stale_file(&self) -> bool {
         let is_named = |id: ClusterId| self.agreement().own().keys.get("cluster_id") == Some(&id.to_string());
         self.agreement().continues_log

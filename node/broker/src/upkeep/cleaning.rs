@@ -34,12 +34,12 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. Each chunk delays a
-/// few publishes. The pause keeps the share of delayed publishes far below 1%, so that cleaning does not affect the p99
-/// latency.
+/// While clients publish, cleaning pauses after each chunk of copied records, for this multiple of the time that the
+/// chunk took. Each chunk delays a few publishes. The pause keeps the share of delayed publishes far below 1%, so that
+/// cleaning does not affect the p99 latency.
 const PAUSE_PER_WORK: u32 = 256;
-/// The minimum urgency during an erasure or on a nearly full disk. Each level of urgency divides `PAUSE_PER_WORK` by
-/// four, so at this level the cleaner pauses for as long as it has just worked.
+/// The lowest urgency level that cleaning uses during an erasure or on a nearly full disk. Each level divides
+/// `PAUSE_PER_WORK` by four, so at this level cleaning pauses for as long as it has just worked.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -57,8 +57,8 @@ enum Interrupted {
     Io(#[from] std::io::Error),
 }
 
-/// The facts that a survey's result depends on. A survey visits every topic, so it is repeated only when one of these
-/// facts changes.
+/// The inputs of a survey, which counts the live and dead bytes of each index segment. A survey visits every topic, so
+/// it is repeated only when one of these inputs changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SurveyInputs {
     segments: usize,
@@ -68,7 +68,8 @@ struct SurveyInputs {
     /// The size of the deleted records still on disk, in coarse units so that small changes trigger no new survey. The
     /// unit is an eighth of a segment, or `least_gain` while a disk is nearly full.
     dead: u64,
-    /// The size of the unsealed index segment, in the unit of `dead`. Set only while queues wait for disk space.
+    /// The size of the newest index segment, which is still growing, in the same unit as `dead`. Set only while queues
+    /// wait for disk space.
     unsealed: Option<u64>,
 }
 
@@ -188,8 +189,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     }
 }
 
-/// Plans a round of copying that is small enough for the members' disks. If nothing fits, retries up to the deadline
-/// `until`. A larger round could not finish, so it would use up the reserves and free nothing.
+/// Plans a round of copying that is small enough for the members' disks. A larger round could not finish, so it would
+/// use up the reserved space and free nothing. If no round fits, retries up to the deadline `until`.
 async fn await_room(
     replica: &Replica,
     segments: &[(u64, Usage)],
@@ -208,8 +209,8 @@ async fn await_room(
     }
 }
 
-/// Returns the size of the purged entries that remain in the log's oldest file. Returns 0 before log format 4, where cleaning
-/// does not end at a file boundary.
+/// Returns the size of the entries that are deleted from the log, but still take space in its oldest file. Returns 0
+/// before log format 4, because in those formats cleaning does not end at a file boundary.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -240,8 +241,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // Log format 3 has no `Seal`, so use `Erase`, which also ends the segment. `Erase` makes cleaning copy the
-        // whole log, but freeing the newest segment requires that anyway.
+        // Log format 3 has no `Seal` entry, so use `Erase`, which also ends the index segment. `Erase` makes cleaning
+        // copy the whole log, but freeing the newest segment requires that anyway.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -294,7 +295,8 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
                 commit(replica, term, proposal).await?;
             }
             None if has_copied => return Ok(()),
-            // There was nothing to copy, so the survey is outdated. The error makes the caller wait and try again.
+            // There was nothing to copy, so the count of live bytes (the survey) is outdated. Return an error, which
+            // makes the caller wait and try again.
             None => return Err(Interrupted::NotCommitted),
         }
         drop(turn);

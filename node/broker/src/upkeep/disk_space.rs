@@ -34,11 +34,11 @@ const CONSUMING_BYTES: u64 = 384;
 /// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
 /// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
-/// Maximum number of topics whose delayed jobs count towards the disk reserve. In further topics, a delayed job counts
-/// only once it is due.
+/// Maximum number of topics whose delayed jobs count towards the reserved disk space. In any further topic, a delayed
+/// job counts only once it is due.
 const DELAYING_TOPICS: usize = 1_024;
-/// The maximum disk space reserved so that workers can drain the queues on a full disk. A larger backlog relies on
-/// cleaning, which can free the space of done jobs long before this reserve runs out.
+/// The maximum disk space that is reserved so that workers can drain the queues on a full disk. A larger backlog needs
+/// no more, because cleaning can free the space of done jobs long before this reserve runs out.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
 /// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
@@ -95,8 +95,8 @@ fn reserve_for_cleaning(replica: &Replica) {
         let records = state.topics.totals().records + notes + state.delayed.count();
         (largest_step(segments, &files), records)
     };
-    // Records grow slightly when cleaning copies them. While the disk has plenty of room, cap the space reserved for
-    // that growth: the reserve is moved to each new log file, and moving a large reserve is slow.
+    // Reserve space for the overhead that cleaning adds to each copied record. While the disk has plenty of free space,
+    // cap that amount: the reserved space is moved to each new log file, and moving a large reserve is slow.
     let (room_bytes, mut overhead) = (space.report().room_bytes(), records * COPY_OVERHEAD_BYTES);
     if !space.is_scarce(room_bytes.saturating_sub(overhead)) {
         overhead = overhead.min(4 * space.log.reserve_bytes());
@@ -121,8 +121,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
             may_get_work && state.log_format() >= 4,
         )
     };
-    // With a large snapshot, reserve space even before the first job arrives, because the disk may be full by then. A
-    // small snapshot fits into the log's fixed reserve.
+    // If the snapshot is large, reserve space for it even before the first job arrives, because the disk may be full by
+    // then. A small snapshot needs no extra space, because it fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
     // Reserve more if the message size limit is above the default. A follower with a full disk refuses any append that
     // is larger than a quarter of its reserve.
@@ -151,8 +151,8 @@ impl DiskSpace {
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
         let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
         let capacity_bytes = scarce.map(|report| report.capacity_bytes).min()?;
-        // Make a step at least 1/256 of the log's size. Otherwise one member's tiny disk could cause a large log to be
-        // split into countless files.
+        // Make the file size limit at least 1/256 of the log's size. Otherwise one member's tiny disk could cause a
+        // large log to be split into countless files.
         let step = (capacity_bytes / 32).max(own.log_bytes / 256);
         Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
     }
@@ -180,8 +180,8 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // Older log formats have no seal entry, so only start a new log file. A cut deletes whole files, so small files
-        // let it free nearly all the log that an index segment covers.
+        // Older log formats have no `Seal` entry, so only start a new log file. Small files still help: cleaning
+        // deletes only whole files, so with small files it can free nearly all of the log that an index segment covers.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
@@ -230,8 +230,9 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // On a full disk, never lower the estimated snapshot size. The snapshot that a cut writes describes an earlier
-        // state, and while a queue drains, that state is larger than the present one.
+        // On a full disk, never lower the estimated snapshot size. The snapshot that cleaning writes when it deletes
+        // the log's start describes an earlier state. While a queue drains, that earlier state is larger than the
+        // present one.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -1,5 +1,5 @@
-//! Writes the missing locators (`index/locators.rs`) on every node. Uses only the time and the disk space that publishing
-//! does not need.
+//! Writes the missing locators on every node. A locator is a file with the position of each record in a run of log
+//! entries (`index/locators.rs`). The task uses only the time and the disk space that publishing does not need.
 
 mod scan;
 
@@ -23,20 +23,20 @@ const PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the pause after a step is this multiple of the step's duration. While readers lack locators,
-/// `PAUSE_PER_MISSED_WORK` applies instead.
+/// On a busy node, the task pauses after each step of writing a locator, for this multiple of the step's duration.
+/// While readers need locators that are missing, `PAUSE_PER_MISSED_WORK` applies instead.
 const PAUSE_PER_WORK: u32 = 100;
 const PAUSE_PER_MISSED_WORK: u32 = 4;
 
-/// Runs forever.
+/// Writes the missing locators. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
     let mut pace = Pace::new(&replica);
     // The first indexes of the locators that could not be written. They are tried again after all others.
     let mut failed = BTreeSet::new();
     loop {
-        // After deleting locators to free space, wait until there is more room than the deletion has freed. Otherwise the
-        // same files would be written and deleted again and again.
+        // If locators were deleted to free space, write new ones only when there is more free space than the deletion
+        // has freed. Otherwise the same files would be written and deleted again and again.
         let done = if !has_room(&replica, 2 * released_bytes) {
             replica.await_period(PERIOD).await;
             release_if_scarce(&replica)
@@ -86,7 +86,8 @@ fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclus
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
-    // If only a few topics share the log, they are dense (see `DENSE_BYTES`). A scan would then find few records to list.
+    // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each is
+    // dense (see `DENSE_BYTES`) and gets no rows, so a scan would find few records to list.
     if !state.is_complete() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }

@@ -1,4 +1,5 @@
-//! Deletes the start of this node's log, once the leader has committed a cut.
+//! Deletes the start of this node's log, once the leader has committed a cut (an entry that says up to where to
+//! delete).
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -68,7 +68,8 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
-        // Until the leader has applied an entry of its own term, its state may have an outdated policy.
+        // Skip this check until the leader has applied an entry of its own term. Before that, its state may have an
+        // outdated retention policy.
         if !replica.log_format.has_applied(term) {
             continue;
         }

@@ -34,8 +34,8 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// The limits of one commit: the number of runs, and the total size of their messages.
 const RUNS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// If the clock jumps back by more than this, the jump counts as a correction and schedules are planned anew, as in
-/// Debian's cron. After a smaller jump, cron schedules wait, so that no run happens twice.
+/// A backward jump of the clock by more than this counts as a correction, and all schedules are planned anew, as in
+/// Debian's cron. After a smaller jump, cron schedules keep their next run, so that no run happens twice.
 const CORRECTION_MS: i64 = 3 * 3_600_000;
 /// The smallest backward jump of the clock that can make the leader recompute a schedule's next run. Smaller jumps are
 /// ignored, because the clocks of two synchronised nodes may differ by that much.
@@ -160,8 +160,8 @@ fn corrected(known: &Scheduled) -> Option<Plan> {
     else {
         return None;
     };
-    // Skip two cases that `publish_due` handles: this node cannot parse the schedule, or `next_ms` is not after
-    // `after_ms`.
+    // Return `None` if this node cannot parse the schedule, or if `next_ms` is not after `after_ms`. `publish_due`
+    // handles both cases.
     let cron = parse(expression, zone).ok().filter(|_| next_ms > after_ms)?;
     let next_ms = 1_000 * cron.nearest(next_ms.div_euclid(1_000), after_ms.div_euclid(1_000))?;
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
@@ -229,7 +229,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
                 records.push(record(stamper, &moment, known, ScheduleOp { name, action }));
                 bytes += known.schedule.size_bytes();
             }
-            // This happens if the node that received the schedule knows a time zone that this node does not.
+            // Planning fails if the node that received the schedule knows a time zone that this node does not know.
             Err(error) => failure = Some(format!("this node cannot plan {name}: {error}")),
         }
         share_thread().await;
@@ -406,7 +406,8 @@ mod tests {
 
     #[test]
     fn a_run_that_other_rules_of_its_zone_have_planned_moves_to_the_nearest_one() {
-        // The zone is two hours ahead of UTC. The other rules had one or three.
+        // By this node's rules, the zone is two hours ahead of UTC. The runs in these cases were planned by rules with
+        // an offset of one or three hours.
         for (expression, [after, next], expected) in [
             ("0 9 * * *", [7, 31], None),
             ("0 9 * * *", [0, 8], Some(7)),

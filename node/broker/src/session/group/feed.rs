@@ -49,7 +49,8 @@ pub(super) enum Source {
 }
 
 impl MemberFeed {
-    /// Waits until there is something to send, and room for it in the output budget.
+    /// Waits until there is something to send and the memory budget for output has space for it. Then returns that
+    /// output.
     pub async fn next(&mut self, account: &Arc<Account>) -> Result<MemberNews, FeedError> {
         loop {
             let news = match &mut self.source {

@@ -45,8 +45,8 @@ pub(super) async fn pages(
     max_bytes: usize,
     write: WriteRecord,
 ) -> Result<(Pages, ReadEnd), FetchError> {
-    // Try without a reservation first, because most answers are short. A long answer then reserves all its memory at once,
-    // because reads that hold some memory while they wait for more could deadlock.
+    // First try without reserving memory, because most answers are short. For a long answer, reserve all its memory at
+    // once. Reads that hold some memory while they wait for more could deadlock.
     let mut kept_bytes = 0;
     loop {
         let _room = account.room_for_answer(kept_bytes).await;

@@ -20,7 +20,7 @@ use crate::{
     upkeep::schedules::{refusal, resumed},
 };
 
-/// A page of the list takes no further schedule once it has this size.
+/// The size limit of a page of schedules, in bytes. No further schedule is added once the page has reached this size.
 const PAGE_BYTES: usize = 512 << 10;
 /// The estimated size of one past run of a schedule, for keeping a page within `PAGE_BYTES`.
 const RUN_BYTES: usize = 128;

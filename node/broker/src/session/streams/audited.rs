@@ -73,8 +73,8 @@ impl Streams {
         result
     }
 
-    /// Creates or changes the consumer `config.name`, or one with a random name. Returns the name. `is_bound` says whether
-    /// a push consumer has a subscriber.
+    /// Creates or changes the consumer named `config.name`. Without a name, creates a consumer with a random name.
+    /// Returns the consumer's name. `is_bound` says whether a push consumer has a subscriber.
     pub async fn define_consumer(
         &self,
         stream: &str,
@@ -173,7 +173,8 @@ fn outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
         Ok(messages) => Outcome::Done(messages),
         // Write no audit line for this attempt, because the port repeats the request.
         Err(error) if *error == ApiError::OUTDATED => Outcome::Void,
-        // The change may have been committed: this error also occurs if the node loses its leader after the commit.
+        // Audit the outcome as unknown, because the change may have been committed. This error also occurs if the node
+        // loses its leader after the commit.
         Err(error) if error.err_code == ApiError::UNKNOWN_RESULT.err_code => Outcome::Unknown,
         Err(error) => Outcome::refused(&error.description),
     }

@@ -31,8 +31,8 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
-        // nats.py sets `allow_msg_ttl` for every key-value bucket. That setting would switch the log format and make a
-        // downgrade impossible. So clear the setting unless the bucket uses delete markers.
+        // Clear `allow_msg_ttl` unless the key-value bucket uses delete markers. The client nats.py sets it for every
+        // bucket, and the setting would switch the log format and make a downgrade impossible.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.marker_seconds().is_some();
         }

@@ -244,8 +244,8 @@ impl ManagedConsumer<'_> {
             local.end();
         } else {
             stream.change_consumer(self.name, ConsumerOp::Delete).await?;
-            // Called for its side effect: the lookup notices that the consumer is deleted, and ends the consumer's
-            // task.
+            // Look up the deleted consumer only for the side effect: the lookup notices the deletion, and stops the
+            // consumer's task.
             broker.consumer(stream.name, self.name);
         }
         Ok(())

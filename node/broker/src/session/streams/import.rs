@@ -149,7 +149,7 @@ impl Import<'_> {
         for outcome in ApiError::unless_committed(session.commit(records, route).await)? {
             match outcome {
                 PublishOutcome::Published { .. } | PublishOutcome::TopicChanged { .. } => {}
-                // An earlier attempt of this request was committed meanwhile.
+                // An earlier attempt of this request was committed meanwhile, so this attempt's offsets are outdated.
                 PublishOutcome::OffsetMismatch { .. } => return Err(ApiError::OUTDATED),
                 refusal @ PublishOutcome::TooManyTracked => {
                     return Err(refused(session.refusal(name, refusal).description.into()));
@@ -162,7 +162,7 @@ impl Import<'_> {
     }
 }
 
-/// Returns a permanent error, which a retry would get again.
+/// Returns a permanent error, one that a retry cannot fix.
 fn refused(reason: String) -> ApiError {
     ApiError::new(409, 10003, reason)
 }

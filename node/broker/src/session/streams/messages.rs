@@ -1,5 +1,5 @@
-//! Checks the rights for NATS subjects. Core messages bypass the log, so the port's router accepts only the types defined
-//! here, which prove that the check was made.
+//! Checks the rights for NATS subjects. Core NATS messages bypass the log, and with it the session's usual checks. So
+//! the port's router accepts only the types defined here, which can be obtained only by passing a rights check.
 
 use std::ops::Deref;
 
@@ -23,7 +23,7 @@ pub struct Message<'a> {
     pub body: &'a [u8],
 }
 
-/// A message that its user may send.
+/// A message that has passed the rights check, so its user may send it.
 #[derive(Clone, Copy)]
 pub struct Allowed<'a> {
     message: Message<'a>,

@@ -53,7 +53,7 @@ impl NatsNode {
         self.broker.board.touch();
     }
 
-    /// Notes that the node is about to stop. From now on, it reports itself as not ready.
+    /// Records that the node is about to stop. From now on, the node reports itself as not ready.
     pub fn begin_lame_duck(&self) {
         self.broker.board.is_lame_duck.store(true, Relaxed);
         self.show_address(None);
@@ -96,7 +96,8 @@ impl NatsNode {
         self.broker.connect_side(id, member).await
     }
 
-    /// Keeps [`Self::standing`] up to date, forever. `has_port(name)` says whether the node `name` serves NATS clients.
+    /// Keeps checking whether this node keeps up with the leader, and stores the result in [`Self::standing`]. Runs
+    /// forever. `has_port(name)` says whether the node `name` serves NATS clients.
     pub async fn keep_standing(&self, has_port: impl Fn(&str) -> bool) {
         self.standing.keep(&*self.broker.loaded().await, has_port).await;
     }

@@ -1,8 +1,8 @@
-//! Finds out whether this node keeps up with the leader, and sends its NATS clients elsewhere if it does not.
+//! Checks whether this node keeps up with the leader, and sends its NATS clients to other nodes if it does not.
 //!
 //! A NATS client stays with a node as long as its connection lasts, and treats a heartbeat as proof that it has missed
 //! no message. So while clients are connected, the node regularly asks the leader for a read index and waits until it
-//! has applied that entry. If no leader answers, no other node is known to be better, and the clients stay.
+//! has applied that entry. If no leader answers, the clients stay, because no other node is known to be better.
 
 use parking_lot::Mutex;
 use tokio::{
@@ -26,7 +26,7 @@ struct LastCheck {
     behind_since: Option<Instant>,
 }
 
-/// Whether this node is current enough for its NATS clients.
+/// Tracks whether this node keeps up with the leader well enough to serve its NATS clients.
 #[derive(Default)]
 pub struct NodeFreshness {
     /// Whether the last check failed to confirm that this node is current.
@@ -119,8 +119,10 @@ impl NodeFreshness {
     }
 }
 
-/// Returns whether clients can find a working NATS port on another node. True if the leader has a NATS port. Also true
-/// if every majority of voters that excludes this node contains a node with a NATS port.
+/// Returns whether clients can find a working NATS port on another node. That is so in either of these cases:
+///
+/// - The leader has a NATS port.
+/// - Every majority of voters that can be formed without this node includes a node with a NATS port.
 fn is_served_elsewhere(replica: &Replica, leader: &str, has_port: impl Fn(&str) -> bool) -> bool {
     let voters = replica.voters();
     let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));

@@ -1,8 +1,8 @@
 //! Decides who may cancel or replace a delayed message.
 //!
-//! If the right depends on the message, the node reads the message, and refuses an unknown id. But another message can reuse
-//! the id between this check and the commit. So from log format 6 on, the cancellation record describes the checked message,
-//! and `apply` cancels no other message.
+//! If the user's right depends on the message (its subject or its owner), the node reads the message, and refuses an
+//! unknown id. But another message can reuse the id between this check and the commit. So from log format 6 on, the
+//! cancellation record describes the checked message, and `apply` cancels no other message.
 
 use wiber_protocol::{
     job::FLOWS_FORMAT,
@@ -25,12 +25,14 @@ pub struct Cancelling<'a> {
     id: &'a str,
     /// Whether the user may cancel the jobs of other users.
     for_others: Result<(), Forbidden>,
-    /// Whether the right depends on the message: on its subject, or on the user who has enqueued it.
+    /// Whether the message must be read to check the user's right. That is the case if the right depends on the
+    /// message's subject, or on the user who has enqueued the message.
     reads: Result<bool, AccessError>,
 }
 
 impl Cancelling<'_> {
-    /// Returns whether [`Writer::cancel`] reads the message. The caller must then await its earlier publishes first.
+    /// Returns whether [`Writer::cancel`] reads the message to check the user's right. If so, the caller must first
+    /// wait for the results of its earlier publishes.
     pub fn reads_message(&self) -> bool {
         matches!(self.reads, Ok(true))
     }
@@ -53,7 +55,8 @@ impl Session {
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
-        // A repeated request only gets the answer of its first attempt. So give it a condition that matches no message.
+        // Skip the checks for a repeated request, and give it a condition that matches no message. A repeated request
+        // must cancel nothing; it only gets the answer of its first attempt.
         let origin = if replica.state.read().is_repeated_change(&record) {
             None
         } else {

@@ -34,10 +34,11 @@ const MAX_CAUSE_BYTES: usize = 180;
 pub struct JobResult {
     body: Bytes,
     header: Option<(&'static str, String)>,
-    /// Set if the job's producer expects the result in `results.<queue>`.
+    /// Where to store the result in the topic `results.<queue>`. Set only if the job's producer expects the result
+    /// there.
     address: Option<Address>,
-    /// Whether this result was copied for a parent job from a message that the worker sent to `results.<queue>`. A copy
-    /// is stored even if it is empty.
+    /// Whether this result is a copy for a parent job, made from a message that the worker sent to `results.<queue>`.
+    /// Such a copy is stored even if it is empty.
     is_copy: bool,
 }
 
@@ -238,7 +239,8 @@ impl Writer {
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
-        // An older leader would count the join's name towards the size of the error, which a full disk limits.
+        // Send the join's name only from `FLOWS_FORMAT` on. An older leader would count the name towards the size of
+        // the error, and that size is limited on a full disk.
         let format = self.session.log_format().await?;
         let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
@@ -249,8 +251,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a note with the job's result. An empty result is skipped, unless the producer expects it in
-    /// `results.<queue>` or it is a copy for the job's parent.
+    /// Adds a note (a record in a hidden topic) with the job's result. An empty result is normally skipped. It is
+    /// stored if the producer expects it in `results.<queue>`, or if it is a copy for the job's parent.
     pub(super) fn add_result(
         &mut self,
         Finish {

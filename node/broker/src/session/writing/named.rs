@@ -18,8 +18,8 @@ pub struct RecordNames {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
-    /// The messages that belong to a step and can be refused as duplicates, as `(index of the step, index of the message,
-    /// message)`.
+    /// The messages that were sent with a job's step and that may be refused as duplicates. Each item is `(index of the
+    /// step's record, index of the message's record, message)`.
     pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 
@@ -33,8 +33,8 @@ pub enum Request {
     Group(GroupOp),
     /// A worker's answer to a delivery, which the worker identifies by its receipt.
     Work(WorkOp),
-    /// The acknowledgement that begins a finish: `(group, number of messages that follow)`. The client gets no separate
-    /// reply for this record.
+    /// The acknowledgement that begins a finish (an acknowledgement and further messages in one commit): `(group,
+    /// number of messages that follow)`. The client gets no separate reply for this record.
     Finish(String, usize),
     /// A running handler's request: `(queue, number of messages that follow)`. The request and its messages get a
     /// single reply.

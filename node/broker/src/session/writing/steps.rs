@@ -1,4 +1,5 @@
-//! Writes the requests of running handlers: steps, waits, the children of joins, and progress.
+//! Writes the requests that a running job's handler makes: storing a step, waiting, listing the child jobs of a join,
+//! and reporting progress.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -19,8 +20,9 @@ use crate::{
     refusal::AccessError,
 };
 
-/// The `keep_result` that is given to a child job that does not ask for a result. The parent needs the result, but a worker
-/// sends it only if the job asks for it. The result is kept while the parent is open, even after this time has passed.
+/// The `keep_result` time for a child job that sets none. A value is needed because the parent needs the child's
+/// result, and a worker sends a result only if the job has `keep_result`. The result is kept until the parent ends,
+/// even after this time has passed.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
 /// A handler's request about a step, after it has passed the rights check. The check runs before the step's value and
@@ -94,9 +96,9 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored. Counting too few is safe: it only makes the log entry larger.
-                // So count none if this node does not know the delivery, because the node may have missed a retry that needs
-                // the children again.
+                // Count the children that are already stored, so that they are not written again. Counting too few is
+                // safe: it only makes the log entry larger. So count none if this node does not know the delivery,
+                // because the node may have missed a retry that needs the children again.
                 let state = replica.state.read();
                 let group = state
                     .consumers

@@ -60,16 +60,17 @@ impl Session {
                 self.note(&named, outcomes, submitted.is_followed);
             }
             PublishResult::Unknown => count_many(&counters.timeouts, named.len()),
-            // Leave refusals out of the publish times. They are fast, and would make an outage look like low latency.
+            // Do not record the latency of a refusal. Refusals are fast, and would make an outage look like low
+            // latency.
             _ => return (named, result),
         }
         counters.publish_times.record_many(elapsed, named.len() as u64);
         (named, result)
     }
 
-    /// If a step was refused because of duplicate messages, copies the refusal to the outcomes of those messages, so that
-    /// the worker can leave them out. `apply` does not report which messages are duplicates. If this node cannot catch up,
-    /// it marks no message.
+    /// Finds the messages that made a step fail as duplicates, and copies the step's refusal to their outcomes. The
+    /// worker can then leave those messages out. This search is needed because `apply` does not report which messages
+    /// are duplicates. If this node cannot catch up, no message is marked.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;

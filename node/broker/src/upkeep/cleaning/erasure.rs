@@ -35,7 +35,8 @@ pub enum Cancelled {
     /// No erasure was in progress.
     Nothing,
     ForGood,
-    /// Before log format 4, the cancellation is not replicated, so only this leader's process knows of it.
+    /// The erasure is cancelled only in this leader's memory, because before log format 4 a cancellation is not
+    /// replicated.
     ByThisLeader,
 }
 
@@ -77,7 +78,7 @@ impl Replica {
         index.ok().flatten().ok_or(EraseError::NotLeading)
     }
 
-    /// Ends the erasure after its current round.
+    /// Cancels the running erasure. The erasure stops after its current round of copying.
     pub async fn cancel_erasure(&self) -> Result<Cancelled, EraseError> {
         let term = self.leading_term()?;
         let Some(index) = self.state.read().upkeep.unerased() else {
@@ -109,7 +110,8 @@ impl Replica {
     /// Returns the index of the oldest entry that may still have data in this node's files.
     pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
         let log = self.log.log().clone();
-        // The index files need no check, because they are always cut before the log is purged.
+        // Check only the log's files. The index files need no check, because their old parts are always deleted before
+        // those of the log.
         let purged = log.purged().map_or(0, |(_, index)| index);
         Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
     }

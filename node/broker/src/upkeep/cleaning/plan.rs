@@ -9,7 +9,7 @@ const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const LAST_RESORT_COPIES: u64 = 100;
 /// A cleaning round covers at least `ROUND_PER_SNAPSHOT` × the snapshot's size, if that much of the log is worth
-/// cleaning. Each round's cut writes a snapshot, so smaller rounds would cost too much.
+/// cleaning. Every round ends by writing a snapshot, so smaller rounds would cost too much.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
 /// The next step of cleaning.

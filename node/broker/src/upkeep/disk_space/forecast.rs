@@ -1,8 +1,8 @@
 //! Decides from the samples of the last hour whether a disk is filling, and when it will be full.
 //!
-//! Space that cleaning can free counts as room, so the cycles of cleaning do not affect the forecast. A *stretch* is a
-//! window of the newest samples. It is split into thirds, and growth counts as steady if each third has a higher peak
-//! than the one before. So a single large file causes no warning.
+//! Space that cleaning can free counts as free, so the cycles of cleaning do not affect the forecast. A *stretch* is a
+//! window of the newest samples. The window is split into thirds, and growth counts as steady if each third has a
+//! higher peak than the previous third. So a single large file causes no warning.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -15,8 +15,8 @@ const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
 const REACH: u64 = 24;
 /// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
 const OF_OTHERS: usize = 120;
-/// The most nodes that are assumed to share one disk. In stretches shorter than `OF_OTHERS`, the disk's growth is
-/// capped at this multiple of the node's own growth.
+/// The most nodes that are assumed to share one disk. In windows of fewer than `OF_OTHERS` samples, the disk's growth
+/// is capped at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
 /// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
 /// only while live records take less than half of the disk.

@@ -1,9 +1,12 @@
 //! Tracks the members' free disk space on the leader, and uses it to control publishing and cleaning.
 //!
-//! Publishing continues while a majority has room, so a member with a full disk falls behind. That member cannot receive the
-//! deletions and the cut that would free its disk. The leader helps once the live records would fit on that disk. If the
-//! missing entries fit into the member's reserve, the leader lets the member spend the reserve. Otherwise the leader cleans
-//! past the end of the member's log, so that a snapshot replaces that log.
+//! Publishing continues while a majority has free space, so a member with a full disk falls behind. That member then
+//! cannot receive the log entries that would free its disk. Once the live records would fit on that disk, the leader
+//! helps in one of two ways:
+//!
+//! - If the missing entries fit into the member's reserved space, the leader permits the member to use that space.
+//! - Otherwise the leader cleans its own log past the end of the member's log, so that a snapshot replaces the member's
+//!   log.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -68,8 +71,8 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemedy> {
     Some(if gets_snapshot(replica, member) {
         SpaceRemedy::Permission
     } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
-        // The cut is already far enough, but the leader has not yet deleted the entries before it. Wait, because the
-        // leader would still send those entries instead of the snapshot.
+        // The leader has committed a cut that reaches far enough, but has not yet deleted the entries before the cut.
+        // The member must wait, because the leader would still send those entries instead of the snapshot.
         SpaceRemedy::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         SpaceRemedy::Cut(member.end_index)
@@ -90,11 +93,11 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
     purged.is_some_and(|(_, index)| index >= member.end_index)
 }
 
-/// Returns whether the entries that `member` lacks would use up its reserve. The member should then get a snapshot
-/// instead, and keep its reserve for installing that snapshot.
+/// Returns whether the entries that `member` lacks would use up its reserved disk space. The member should then get a
+/// snapshot instead, and keep its reserve for installing that snapshot.
 ///
-/// The reported free space excludes the space set aside for the member's next snapshot. All of that space is added back
-/// if `is_needed` says that there is no majority without this member.
+/// `is_needed` says that there is no majority without this member. In that case, all the space that the member has set
+/// aside for its next snapshot also counts as free.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -112,8 +115,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // This mutant reports no pressure, to imitate a large log. In a large log, the reserve is less than 1% of the log's
-        // size, so filling the reserve would not trigger cleaning.
+        // This mutant (a deliberate bug for the simulation) reports no pressure, to imitate a large log. In a large
+        // log, the reserve is less than 1% of the log's size, so filling the reserve would not trigger cleaning.
         return Pressure::default();
     }
     let space = &replica.disk_space;
@@ -136,8 +139,8 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
     pressure
 }
 
-/// Returns how many bytes cleaning may copy now. The copies must not fill any member's disk, unless publishing has stopped
-/// already.
+/// Returns how many bytes cleaning may copy now. While publishing continues, the copies must not fill any member's
+/// disk. That limit does not apply once publishing has stopped.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
     if space.is_full() || space.step_bytes().is_some() {

@@ -15,7 +15,7 @@ const TOPICS_PER_STEP: usize = 512;
 /// The size of a topic's delayed messages is estimated from this many of them.
 const DELAYED_SAMPLE: usize = 16;
 
-/// What the status says about the disk.
+/// The disk measurements that the node's status reports.
 #[derive(Clone, Default)]
 pub(crate) struct DiskMeasurement {
     pub disk: Option<DiskStatus>,

@@ -156,7 +156,8 @@ impl Scan {
         if *topic_bytes > DENSE_BYTES {
             return;
         }
-        // Count a large record as a small one, so that a single attachment does not make a conversation dense.
+        // Cap the size that one record adds to its topic's total. Otherwise a single attachment could make a
+        // conversation count as dense (see `DENSE_BYTES`).
         *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
         if *topic_bytes > DENSE_BYTES {
             self.dense_tags.push(topic.tag);

@@ -17,8 +17,8 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
 
-/// When imported messages skip up to this many sequence numbers, placeholder records fill the gap. Jumping over a
-/// longer gap takes a new log entry, which costs about as much as this many placeholders.
+/// The largest gap in the sequence numbers of imported messages that is filled with placeholder records. A longer gap
+/// is skipped with a new log entry, which costs about as much as this many placeholders.
 const MAX_FILLED_GAP: u64 = 256;
 /// The maximum number of messages that a single deletion record lists.
 const DELETED_AT_ONCE: usize = 4_096;

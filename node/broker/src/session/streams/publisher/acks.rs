@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Publisher {
-    /// Builds the record that acknowledges a delivery as part of a finish. `subject` comes from the header `Wiber-Ack`,
-    /// and must be the delivery's reply subject.
+    /// Builds the record that acknowledges a delivery in a finish (an acknowledgement and a new message in one commit).
+    /// `subject` comes from the header `Wiber-Ack`, and must be the delivery's reply subject.
     pub(super) fn finish_record(&self, subject: &[u8]) -> Result<Record, ApiError> {
         let rest = str::from_utf8(subject)
             .ok()

@@ -36,7 +36,8 @@ pub enum Answer<'a> {
 /// What the client asked for with a record.
 pub(super) enum Request {
     Store(Arc<Target>),
-    /// Store the message of a finish. The preceding record is the finish's acknowledgement.
+    /// Store a message that also acknowledges a job in the same commit (a finish). The preceding record is that
+    /// acknowledgement.
     Finish(Arc<Target>),
     /// Commit an atomic batch, which ends with this record. The fields are `(stream, batch id, number of messages)`.
     Commit(Arc<Target>, Box<str>, usize),
@@ -176,7 +177,8 @@ fn store_result(
     }
 }
 
-/// Returns the sequence of the message that a finish has stored. A repeated finish gets the same sequence as the first.
+/// Returns the sequence of the message that was stored together with an acknowledgement (a finish). A repeated finish
+/// gets the same sequence as the first.
 fn finish_result(
     session: &Session,
     target: &Target,
