@@ -79,7 +79,7 @@ pub(crate) struct Index {
     held_bytes: AtomicU64,
     /// The size of the newest checkpoint that was encoded.
     checkpoint_bytes: AtomicU64,
-    /// What is known of the snapshot on disk. `None` if there is none.
+    /// The metadata of the snapshot on disk. `None` if there is no snapshot.
     known_cut: Mutex<Option<cut_file::KnownCut>>,
     /// The largest snapshot whose spare copy stays in memory. A larger spare copy is written to a file.
     max_spare_bytes: usize,

@@ -50,9 +50,10 @@ pub struct Membership {
     contact: Arc<WorkerContact>,
     /// Whether the replicated state may contain this member. If so, dropping the membership must commit a `Leave`.
     pub(crate) may_be_known: bool,
-    /// The deliveries whose nacks are not applied yet.
+    /// The numbers of the deliveries that the client has nacked, until this node has applied those nacks.
     nacked: BTreeSet<u64>,
-    /// The number of the last delivery that the client keeps after a `stop`. `u64::MAX` until then.
+    /// After the client has stopped its deliveries: the number of the last delivery that it keeps. `u64::MAX` before
+    /// that.
     taken: u64,
     /// The task that keeps extending the deadlines of the member's records, if the client has asked for that.
     holding: Option<AbortOnDropHandle<()>>,
@@ -160,8 +161,8 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Post the drain last. Before log format 4, each returned record lets the member receive another record, which
-        // would undo an earlier drain.
+        // Queue the drain, which stops further deliveries, after the returned records. Before log format 4, each
+        // returned record lets the member receive another record, which would undo an earlier drain.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members

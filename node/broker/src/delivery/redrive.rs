@@ -93,7 +93,7 @@ impl Replica {
         Ok(found.collect())
     }
 
-    /// Returns up to `STEP_LETTERS` dead letters that are deleted, but whose keys are still parked.
+    /// Returns up to `STEP_LETTERS` dead letters that are deleted, but still block (park) the delivery of their keys.
     pub(crate) fn parked_without_letter(&self, key: &Key) -> Vec<Letter> {
         let state = self.state.read();
         let dead = state.topics.get(&key.dead_topic());

@@ -100,7 +100,8 @@ impl Replica {
         Ok((loaded.into_iter().zip(positions).collect(), next))
     }
 
-    /// Finds one job, even if it was enqueued before its queue began to keep cards.
+    /// Finds one job. Also finds a job that was enqueued before its queue began to keep a card (a state entry) for each
+    /// job.
     pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
         let find =
             |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
@@ -120,8 +121,8 @@ impl Replica {
         }))
     }
 
-    /// Looks up the serial of the job `id`. Searches only the jobs that were enqueued before the queue began to keep
-    /// cards. The ids of those jobs are read from the log, and cached in `older_ids`.
+    /// Looks up the serial of the job `id`. Searches only the older jobs: those enqueued before the queue began to keep
+    /// a card (a state entry) for each job. The ids of those jobs are read from the log, and cached in `older_ids`.
     async fn serial_of_older(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((

@@ -24,13 +24,13 @@ use crate::{
     replica::Replica,
 };
 
-/// The shortest pause between two summaries.
+/// The shortest pause between two refreshes of the cached consumer statistics.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause between two summaries. The pause grows with the time that a summary took, so without this limit a
-/// process that was suspended during a summary would pause for very long.
+/// The longest pause between two refreshes of the cached consumer statistics. The pause grows with the time that a
+/// refresh took, so without this limit a process that was suspended during a refresh would pause for very long.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The pause between two summaries, as a multiple of the time that the last summary took to compute. The pause is
-/// clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
+/// The pause between two refreshes of the cached consumer statistics, as a multiple of the time that the last refresh
+/// took. The pause is clamped to `SHORTEST_PAUSE..=LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 50;
 /// Maximum number of consumers in the status and the metrics. The consumers with the largest lag are chosen.
 const MAX_IN_STATUS: usize = 2_000;

@@ -28,7 +28,8 @@ use crate::{
     replica::Replica,
 };
 
-/// If a node has waits and applies no entry for this long, it checks that it can still reach the leader.
+/// If clients are waiting for jobs and this node applies no log entry for this long, it checks that it can still reach
+/// the leader.
 const QUIET: Duration = Duration::from_secs(1);
 /// How long this node tries to confirm that it has caught up with the leader, before the waits fail. This is long
 /// enough for an election.
@@ -125,7 +126,7 @@ impl Wait {
     }
 }
 
-/// The waits of one connection, by their tags.
+/// All waits for the end of a job that one connection has started, keyed by each wait's tag.
 pub(crate) struct Waits {
     replica: Arc<Replica>,
     listener: Listener,

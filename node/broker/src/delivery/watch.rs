@@ -22,7 +22,8 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// How often a node that serves group members checks that it keeps up with the leader.
 const STANDING_PERIOD: Duration = Duration::from_millis(500);
 
-/// On a full disk, the leader removes a holder this long before its deadline, and refunds the holder's attempts.
+/// On a full disk, the leader removes a member or pull that holds records this long before their deadline. Those
+/// deliveries then do not count as attempts.
 const EXCUSE_AHEAD_MS: u64 = 250;
 
 /// Returns how long a node may be silent or lagging before the leader removes the group members connected to that node.
@@ -59,7 +60,8 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         }
         let began = Instant::now();
         excuse_holders(&replica);
-        // It is unknown which records a lost member has received, so all of its deliveries count as attempts.
+        // Count all deliveries of a lost member as attempts, because it is unknown which records the member has
+        // received.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {
             replica

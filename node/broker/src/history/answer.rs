@@ -14,7 +14,8 @@ use super::{
 use crate::platform::runtime;
 
 impl Histories {
-    /// Returns the requested marks. An index beyond the committed log is clamped to its last entry.
+    /// Returns the requested marks (fingerprints of the log at given entries). An index beyond the committed log is
+    /// clamped to its last entry.
     pub(crate) async fn answer(&self, request: HistoryRequest) -> io::Result<HistoryReply> {
         if request.at.len() > MAX_LOG_MARKS {
             let (count, limit) = (request.at.len(), MAX_LOG_MARKS);

@@ -119,7 +119,8 @@ mod tests {
         assert_eq!(is_same(&deleted, &other_term), Some(false));
     }
 
-    /// Finds the first difference in a log of `last + 1` entries as the monitor does, and counts the rounds.
+    /// Searches for the first difference in a log of `last + 1` entries, as the divergence monitor does. Also returns
+    /// the number of request rounds that the search took.
     fn search(first: u64, last: u64) -> (u64, u32) {
         let (mut same, mut differs, mut rounds) = (None, last, 0);
         loop {

@@ -21,7 +21,8 @@ use super::compare::NO_HASH;
 /// At the start of each term, marks are kept for this many entries. A single mark would not be enough: a term's first
 /// entries have no records, so they can be identical in two logs that diverge afterwards.
 pub(super) const MARKS_PER_TERM: u8 = 16;
-/// Maximum number of marks. The oldest ones are dropped. This is enough for 256 terms.
+/// Maximum number of remembered marks (fingerprints of deleted log entries). The oldest ones are dropped. This is
+/// enough for 256 terms.
 const MAX_MARKS: usize = 4_096;
 
 /// The version of the file.
@@ -220,7 +221,7 @@ mod tests {
         (log, deleted)
     }
 
-    /// Calls `work` with a callback, and waits until it is called.
+    /// Calls `work` with a completion callback, and waits until that callback has been called.
     fn wait(work: impl FnOnce(wiber_storage::Done)) {
         let (sender, done) = std::sync::mpsc::channel();
         work(Box::new(move |result| sender.send(result).expect("a receiver")));
@@ -264,7 +265,8 @@ mod tests {
         assert_eq!(deleted.mark(81), None);
         assert_eq!(deleted.newest(41)[..4], [41, 40, 15, 14]);
 
-        // An older version deletes entries and does not remember them. Then nothing is known about their terms.
+        // Simulate an older Wiber version, which deletes entries without saving their marks. Nothing is then known
+        // about the terms of those entries.
         wait(|done| log.purge(5, 90, done));
         log.close();
         let (log, deleted) = open(&disk);

@@ -28,9 +28,9 @@ pub(crate) struct Conflict {
     pub(crate) others: BTreeSet<RaftId>,
 }
 
-/// Returns this node's standing, given the latest comparisons. A voter supports this node only if their logs match at
-/// or beyond the first disputed entry. A log that ends before that entry is consistent with both sides, so it supports
-/// neither.
+/// Returns whether a majority supports this node's committed log, given the latest comparisons. A voter supports this
+/// node only if their logs match at or beyond the first disputed entry. A log that ends before that entry is consistent
+/// with both sides, so it supports neither.
 pub(crate) fn standing(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],

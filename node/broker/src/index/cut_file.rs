@@ -20,7 +20,7 @@ use wiber_storage::{Disk, Log};
 
 use super::{Index, SnapshotOnDisk, invalid};
 
-/// The file of the spare copy.
+/// The name of the file that holds the snapshot's spare copy.
 pub(super) const SPARE: &str = "cut.spare";
 /// A spare copy of up to this size stays in memory. A larger copy also stays in memory while the disk has no space for
 /// it.
@@ -28,7 +28,7 @@ pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
 /// The snapshot is read in parts of this size, both by the scrubber and to answer another node.
 pub(super) const PART_BYTES: usize = 1 << 20;
 
-/// What a node knows of its snapshot without reading it.
+/// The metadata of this node's snapshot, kept in memory so that the file need not be read.
 pub(super) struct KnownCut {
     checkpoint: Checkpoint,
     size_bytes: u64,
@@ -205,7 +205,7 @@ impl Index {
         let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
         if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept) {
-            // The failed write may have left a partial file in the reserved disk space.
+            // Restore the disk space reservation, because the failed write may have left a partial file in it.
             self.reset_reservation(written)?;
             return Err(error);
         }

@@ -217,7 +217,7 @@ impl Header {
         let before: u64 = self.lengths[..at].iter().map(|len| u64::from(*len)).sum();
         let position = HEADER_BYTES as u64 + before;
         let len = u64::from(self.lengths[at]);
-        // The header is valid, but the file may be truncated.
+        // Check the file's size, because the file may be truncated even though its header is valid.
         if position + len > file.size_bytes()? {
             return Err(Damage::Bad(DecodeError::Short {
                 what: Section::NAMES[at],

@@ -24,11 +24,12 @@ use super::{Damage, Index, not_found};
 /// downgrade, no locator outlives its records.
 const SUFFIX: &str = ".locator.tmp";
 
-/// The heads of the usable locators. Each covers a sealed index segment, or a part of one that was still growing.
+/// The headers of the usable locator files, which store the position of each record in the log. Each file covers a
+/// sealed index segment, or a part of a segment that was still growing.
 #[derive(Default)]
 pub(crate) struct Locators {
     by_first_index: Mutex<BTreeMap<u64, Arc<Locator>>>,
-    /// Set when a reader needed the locator of a sealed segment and found none.
+    /// Set when a reader needed the locator file (the record positions) of a sealed index segment and found none.
     pub is_missed: AtomicBool,
 }
 

@@ -63,7 +63,7 @@ impl IndexWriter {
                 .flushed
                 .wait_for(|flushed| flushed.is_some_and(|at| at >= last));
             if reached.await.is_err() {
-                // The log writer has stopped, so these entries will never be on disk.
+                // Wait forever: the log writer has stopped, so the entries that this job needs will never be on disk.
                 return std::future::pending().await;
             }
         }

@@ -58,7 +58,7 @@ impl Routes {
     }
 }
 
-/// Keeps the routes until a stream changes.
+/// Caches the table that maps subjects to streams, until a stream changes.
 #[derive(Default)]
 pub(crate) struct RouteCache(Mutex<Arc<Routes>>);
 

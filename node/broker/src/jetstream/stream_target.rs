@@ -29,7 +29,7 @@ use crate::{
 /// in a subject.
 const MAX_SUBJECT_BYTES: usize = 2_048;
 
-/// A message on its way into a stream.
+/// A NATS message that is being checked and converted into a stream's record.
 pub(crate) struct Draft<'a> {
     pub subject: Cow<'a, str>,
     pub block: Cow<'a, [u8]>,
@@ -84,7 +84,7 @@ pub(crate) fn parse_ttl(text: &str) -> Option<u64> {
         .or(text.eq_ignore_ascii_case("never").then_some(0))
 }
 
-/// What the publishers of a stream need to know about it.
+/// A stream as the destination of published messages: the settings that are needed to check and store them.
 pub(crate) struct Target {
     pub name: Arc<str>,
     pub config: StreamConfig,

@@ -16,7 +16,7 @@ const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
 /// How long a lost job is reported, so that a loss in the night is still shown in the morning.
 const AFTER_LOSS: Duration = Duration::from_hours(24);
 
-/// One row of [`PROBLEMS`].
+/// One kind of problem that a group can have, and the conditions for reporting it. [`PROBLEMS`] lists them all.
 pub(super) struct Problem {
     harm: Option<(Harm, Condition<Diagnosis>)>,
     /// The value of the metrics' label `trouble`, and the condition under which a group gets that label.
@@ -36,7 +36,7 @@ pub(super) enum Trigger {
     After(Duration, Condition<Comparison>),
 }
 
-/// The conclusions from a group's rates and timers over many rounds.
+/// The problems of a group, as diagnosed from its rates and timers over many sampling rounds.
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 pub(super) struct Diagnosis {
     pub lost: u64,
@@ -61,7 +61,8 @@ pub(super) struct Comparison {
     pub is_paused: bool,
     /// Jobs are open, and no member can take them.
     pub has_no_member: bool,
-    /// The group has a backlog, its oldest open job is the same, and its lag has not fallen.
+    /// Whether the group is stuck: it has a backlog, its oldest open job is the same as in the previous sample, and its
+    /// lag has not fallen.
     pub stands_still: bool,
 }
 
@@ -131,7 +132,7 @@ pub(super) const PROBLEMS: [Problem; 11] = [
 ];
 
 impl Diagnosis {
-    /// Returns the group's harms, the worst first.
+    /// Returns the group's harms (the problems that are shown to people), the worst first.
     pub(super) fn harms(&self, is_paused: bool) -> impl Iterator<Item = Harm> {
         let rows = PROBLEMS
             .iter()

@@ -57,7 +57,8 @@ const LONG_S: f64 = 120.0;
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSample {
-    /// The group's job counts, without the jobs in `in_paused_lanes`, `sleeping` and `behind_sleepers`.
+    /// The group's job counts. They exclude the jobs in paused lanes, sleeping jobs, and jobs that wait behind a
+    /// sleeping job, which `in_paused_lanes`, `sleeping` and `behind_sleepers` count.
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
     pub sleeping: u64,
@@ -135,7 +136,8 @@ pub(crate) struct RatesAndTimers {
     attempts: Attempts,
     short: DecayingSums,
     long: DecayingSums,
-    /// Counts recent attempts like `long`, but is reset when the group has recovered.
+    /// Decaying counts of recent attempts, like the field `long`. Unlike `long`, these counts are reset when the group
+    /// has recovered.
     judged: DecayingSums,
     /// Measures how often jobs fail for the first time:
     /// `(time of the last round with a first failure, moving average of the milliseconds between such rounds)`.
@@ -169,7 +171,7 @@ pub(crate) struct RatesAndTimers {
 }
 
 fn since(before: &Attempts, now: &Attempts) -> Attempts {
-    // The counters can fall, because they start at 0 again when a snapshot is installed.
+    // Subtract with saturation, because the counters start at 0 again when a snapshot is installed.
     let more = |read: fn(&Attempts) -> u64| read(now).saturating_sub(read(before));
     Attempts {
         started: more(|of| of.started),
@@ -223,8 +225,8 @@ impl RatesAndTimers {
         ]
     }
 
-    /// Adds the facts of a round, and returns the group's progress. `newly_lost` counts the jobs that the group has
-    /// lost recently.
+    /// Adds the group's sample of this round, and returns the group's progress. `newly_lost` counts the jobs that the
+    /// group has lost recently.
     pub(crate) fn next(&mut self, facts: &GroupSample, newly_lost: u64, now: Instant) -> Progress {
         self.advance(facts, now);
         let counts = JobCounts {
@@ -414,7 +416,8 @@ impl RatesAndTimers {
             .oldest
             .and_then(|(_, age_ms, is_read)| is_read.then_some(age_ms));
         let is_deferred = matches!(facts.held_by, Some(LaneWait::Deferred | LaneWait::LaneDeferred));
-        // A rate limit is meant to make jobs wait. It does harm only if the backlog grows.
+        // Waiting jobs are expected under a rate limit, so a rate-limited group has a problem only if its backlog
+        // grows.
         let is_paced = self.rate_limited_at.is_some_and(|at| ms(at, now) < PATIENCE_MS)
             && counts.waiting <= self.initial_backlog + self.initial_backlog.div_ceil(10);
         let is_behind = !(is_explained || stands || is_deferred || is_paced)

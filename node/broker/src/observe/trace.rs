@@ -160,7 +160,8 @@ impl Trace {
         self.0.leader_heard_us.store(self.monotonic_us(), Relaxed);
     }
 
-    /// Returns the time since [`Self::heard_leader`], or `None` if it was never called.
+    /// Returns the time since the last message from a leader ([`Self::heard_leader`]), or `None` if none has arrived
+    /// yet.
     pub(crate) fn leader_silence_us(&self) -> Option<u64> {
         let heard_us = self.0.leader_heard_us.load(Relaxed);
         self.monotonic_us().checked_sub(heard_us)

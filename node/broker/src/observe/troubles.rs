@@ -77,7 +77,7 @@ pub(crate) struct Sample {
     pub facts: GroupSample,
 }
 
-/// What the last sample of a group has shown.
+/// The values remembered from a group's previous sample, for comparison with the next one.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     dead_letters: u64,

@@ -13,7 +13,8 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The threshold for a *long* pause. Handling a request or applying a log entry should never block a thread longer.
+/// A task that runs this long without yielding counts as a *long* pause. Handling a request or applying a log entry
+/// should never block a thread longer.
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
 /// [`share_thread`] yields when a task has run for this long. Shorter pauses are not recorded.
 const TURN: Duration = Duration::from_micros(500);

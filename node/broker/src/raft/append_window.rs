@@ -22,7 +22,7 @@ pub(super) struct AppendWindow {
     unanswered: VecDeque<SentAppend>,
     bytes: usize,
     max_bytes: usize,
-    /// The time of the newest answer. An append's timeout begins only when the append before it is answered.
+    /// When the follower last answered. An append's timeout begins only once the previous append is answered.
     answered_at: Instant,
     max_stall: Duration,
 }

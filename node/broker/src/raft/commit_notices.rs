@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Maximum time that a notice waits. The timer may add another millisecond.
+/// The longest time for which a commit notice (an empty append with the new commit index) is delayed. The timer may add
+/// another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
 /// Delaying starts after this many consecutive commit notices were each closely followed by an append. If the delays
 /// then save fewer than `SHORTEST_STREAK` notices, the required streak doubles, up to [`LONGEST_STREAK`].
@@ -42,7 +43,7 @@ impl CommitNotices {
         (self.streak >= self.needed_streak).then_some(until)
     }
 
-    /// Notes an append with entries.
+    /// Records that an append with entries was sent, which makes a delayed commit notice unnecessary.
     pub(super) fn append(&mut self, now: Instant) {
         match self.first_at.take() {
             Some(at) if now - at < MAX_WAIT => self.streak = self.streak.saturating_add(1),
@@ -68,8 +69,8 @@ impl CommitNotices {
 mod tests {
     use super::*;
 
-    /// Returns how many of 10,000 notices waited. The next append comes `gap` after each notice was made, or after it
-    /// was sent if `needs_notice`.
+    /// Returns how many of 10,000 commit notices were delayed. The next append comes `gap` after each notice was
+    /// created or, if `needs_notice` is set, `gap` after the notice was sent.
     fn waited(gap: Duration, needs_notice: bool) -> usize {
         let (mut notices, mut now) = (CommitNotices::new(), Instant::now());
         let round = |_: &u32| {

@@ -25,7 +25,8 @@ pub(crate) fn found(
     own: RaftId,
     founding: &Membership,
 ) -> io::Result<()> {
-    // If damage has emptied the log, the lost entries may have changed the founding membership.
+    // Do not write the founding entry again if damage has emptied the log, because the lost entries may have changed
+    // the membership since.
     let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
     if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
         return Ok(());
@@ -78,8 +79,8 @@ fn append(log: &Log, recovered: &mut Recovered, at: LogId, founding: &Membership
         (0, false),
         &founding.encode(),
     );
-    // Nobody needs to wait for these writes. They reach the disk before every later one, and if one fails, the log's
-    // observer stops the node.
+    // Do not wait for these writes. They reach the disk before any later write, and if one fails, the log's observer
+    // stops the node.
     log.append(vec![stored(&entry)], Box::new(|_| ()))?;
     recovered.last = Some((at.term, at.index));
     Ok(())

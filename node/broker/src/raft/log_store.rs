@@ -74,9 +74,9 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// Chunks from this log index on count as temporary disk use, because this node's log also holds their original records,
-    /// which a later cut frees. Earlier chunks are copies of records from before the snapshot. This node does not store
-    /// those originals, so a cut has nothing to free.
+    /// The log index from which cleaning's chunks (copies of live records) count as temporary disk use. For these
+    /// chunks, this node's log also holds the original records, which a later cut frees. Earlier chunks copy records
+    /// from before the snapshot. This node does not store those originals, so a cut has nothing to free.
     own_copies_from: RwLock<u64>,
 }
 
@@ -380,8 +380,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             entry.encoded()
         });
         let entries: Vec<LogEntry> = entries.collect();
-        // Wait asynchronously for room in the writer's queue. Appending to a full queue would block this thread while
-        // the disk hangs.
+        // Wait asynchronously for space in the log writer's queue. Appending to a full queue would block this thread
+        // while the disk hangs.
         while self.log.is_backed_up() {
             tokio::time::sleep(QUEUE_PAUSE).await;
         }

@@ -103,7 +103,8 @@ pub(crate) struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
     pub candidacy: Arc<Candidacy>,
-    /// While set, nothing but a transfer of leadership is sent, see [`crate::cluster::hung_disk`].
+    /// While set, this node sends no Raft messages except a transfer of leadership, because its disk hangs. See
+    /// [`crate::cluster::hung_disk`].
     pub is_muted: Arc<AtomicBool>,
     /// The timeout for the answer to an append, see [`crate::timings::Timings::append`].
     pub append_timeout: Duration,

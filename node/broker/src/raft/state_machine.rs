@@ -158,7 +158,7 @@ impl StateMachine {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
         }
         if matches!(change, Change::Records(_)) {
-            // Later events of this node must get higher Lamport times than these records.
+            // Advance the Lamport clock, so that this node's later events get higher Lamport times than these records.
             self.lamport.observe(lamport);
         }
         self.trace

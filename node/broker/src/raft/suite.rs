@@ -78,7 +78,8 @@ impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        // The suite applies entries that are not in the log, and skips indexes.
+        // The `openraft` test suite applies entries that are not in the log, and skips indexes. So fill the gaps with
+        // blank entries.
         while let Some((entry, responder)) = entries.try_next().await? {
             let (leader, index) = (*entry.log_id.committed_leader_id(), entry.log_id.index());
             let next = self.0.state.read().applied.map_or(index, |at| at.index + 1);
@@ -218,7 +219,7 @@ async fn committed_entries_are_never_truncated() {
     assert_eq!(store.log().last(), Some((1, 5)));
 }
 
-/// Allows all messages.
+/// A `PeerCheck` that allows every Raft message to every peer.
 struct NoCheck;
 
 impl PeerCheck for NoCheck {
@@ -244,7 +245,8 @@ async fn start(own: RaftId) -> (TempDir, Raft) {
     (folder, raft.expect("an engine"))
 }
 
-/// The engine reports the time of each append together with the leadership.
+/// The engine's own leadership metrics also change with each append, because they include its time. That must not wake
+/// the watchers.
 #[tokio::test]
 async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leadership() {
     let (_folder, raft) = start(RaftId(1)).await;

@@ -12,7 +12,7 @@ const CONTEXT_BYTES: usize = 40;
 
 pub(super) struct Matcher<'a> {
     filter: &'a JobFilter,
-    /// The queue's setting `lanes`.
+    /// The queue's setting `lanes`: how many leading parts of a job's key form the name of its lane.
     lane_parts: u64,
     needle: Option<Needle>,
 }

@@ -66,7 +66,7 @@ pub(crate) struct Row {
     pub node: usize,
 }
 
-/// The head of a locator's file.
+/// The header of a locator file, which stores the position of each record in a run of log entries.
 #[derive(Default)]
 pub(crate) struct Locator {
     pub first_index: u64,
@@ -145,7 +145,8 @@ impl Locator {
             }
         }
         rows.sort_by_key(|row| row.offset);
-        // A record can have two rows: one for its original entry, and one for its copy in a chunk.
+        // Keep one row per offset. A record can have two: one for its original entry, and one for the copy that log
+        // cleaning made.
         rows.dedup_by_key(|row| row.offset);
         Ok(rows)
     }
@@ -177,7 +178,7 @@ impl Locator {
     }
 }
 
-/// A locator that is being filled. It takes about 45 bytes for each row.
+/// A locator file that is being built in memory. It takes about 45 bytes for each row.
 pub(crate) struct Draft {
     pub locator: Locator,
     encoded: BytesMut,
@@ -303,7 +304,8 @@ fn length(len: usize) -> u32 {
     u32::try_from(len).expect("a locator covers one index segment at most, which is far below 4 GiB")
 }
 
-/// Checks `len` before it allocates, because the number may be damaged.
+/// Reads `len` bytes of `file` at `position`. Checks `len` against the file's size before allocating, because `len` may
+/// come from damaged data.
 fn read_part(file: &dyn DiskFile, file_bytes: u64, position: u64, len: u32) -> io::Result<Bytes> {
     if position + u64::from(len) > file_bytes {
         return Err(io::ErrorKind::UnexpectedEof.into());

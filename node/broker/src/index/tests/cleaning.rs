@@ -132,7 +132,8 @@ impl Case {
         }
     }
 
-    /// Does one step of cleaning, as a leader that was just elected. A publish overtakes the step's entry.
+    /// Runs one step of log cleaning, as a newly elected leader would. A publish is committed between planning the step
+    /// and committing it.
     fn clean(&mut self) {
         let mut survey = UsageSurvey::new(&self.node.state);
         while survey.step(&self.node.state) {}
@@ -169,7 +170,8 @@ impl Case {
         }
     }
 
-    /// Replaces the node with one that gets its snapshot and its log, and restarts on the way.
+    /// Replaces the node with a fresh one that installs the old node's snapshot, copies its log, and restarts in
+    /// between.
     fn replace_node(&mut self) {
         let Some(snapshot) = self.node.index.snapshot().unwrap() else {
             return;
@@ -192,7 +194,8 @@ impl Case {
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
         assert!(state.is_complete());
-        // A restart forgets where deleted records were copied to, which a running node does only at the next cut.
+        // Compare the states after a snapshot round trip. A restarted node forgets at once where deleted records were
+        // copied to, but a running node forgets that only at the next cut.
         let content = |state: &State| {
             State::restore(LIMITS, state.snapshot(), [])
                 .unwrap()

@@ -61,7 +61,7 @@ fn retention_works_on_a_full_disk() {
     let (mut node, mut model) = with_saved_segments(3);
     add_unsaved_segments(&mut node, &mut model, 6);
     for segments in [1, 2] {
-        // Some of the deleted segments are saved, others are not.
+        // This cut deletes both saved and unsaved segments.
         let entry = model.cut(segments).expect("enough segments");
         node.commit(&entry);
         node.disk.set_free_bytes(Some(0));
@@ -87,7 +87,8 @@ fn retention_works_on_a_full_disk() {
     check(&node, &model);
 }
 
-/// Regression test: the snapshot had grown after the disk was full, so no cut could free the disk again.
+/// Regression test: the snapshot had grown after the disk was full, so retention could not write it and never freed any
+/// space.
 #[test]
 fn retention_works_if_the_disk_filled_up_before_the_last_segments_were_sealed() {
     let (mut node, mut model) = with_saved_segments(1);

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Returns a node with a snapshot and two saved segments. `max_spare_bytes` decides where its spare copy is.
+/// Returns a node with a snapshot and two saved segments. `max_spare_bytes` decides whether the snapshot's spare copy
+/// is in memory or in a file.
 fn with_cut(max_spare_bytes: usize) -> (Node, Model) {
     let (mut node, mut model) = with_saved_segments(4);
     Arc::get_mut(&mut node.index)

@@ -1,4 +1,4 @@
-//! Tests which configurations are taken, and how the others are refused.
+//! Tests which configurations are accepted, and with which errors the others are refused.
 
 use serde_json::json;
 use wiber_protocol::{stream_op::StreamOp, topic_op::TopicSettings};

@@ -111,7 +111,7 @@ impl Transform {
                     .iter()
                     .map(|at| words[*at])
                     .chain(positions.is_empty().then_some(subject));
-                // FNV-1a, so that subjects keep the partitions that `nats-server` gave them.
+                // Hash with FNV-1a, as `nats-server` does, so that subjects keep the partitions that it gave them.
                 let hash = hashed.flat_map(str::bytes).fold(0x811c_9dc5_u32, |hash, byte| {
                     (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
                 });

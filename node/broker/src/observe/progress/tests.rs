@@ -2,7 +2,8 @@ use std::time::Duration;
 
 use super::*;
 
-/// Runs a group with a worker for some seconds, and returns its harms. `second` changes the facts.
+/// Simulates a group with a worker for `seconds`, and returns the problems that are then reported. The callback
+/// `second` updates the group's sample in each second.
 fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm> {
     let start = Instant::now();
     let (mut pace, mut harms) = (RatesAndTimers::new(start, Attempts::default()), Vec::new());
@@ -19,7 +20,7 @@ fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm
     harms
 }
 
-/// Adds attempts of 100 ms.
+/// Adds finished attempts to the sample, each with a run time of 100 ms.
 fn work(facts: &mut GroupSample, done: u64, first_failed: u64, failed_again: u64) {
     let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
     (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);

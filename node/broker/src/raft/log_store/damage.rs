@@ -61,7 +61,8 @@ impl LogStore {
             .filter(|_| self.bound().is_above(self.last()))
     }
 
-    /// See [`Log::settle_lost_tail`].
+    /// Marks the entries that recovery truncated from the log's damaged end as accounted for. See
+    /// [`Log::settle_lost_tail`].
     pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
         let (done, wait) = done();
         self.log.settle_lost_tail(done);
@@ -75,7 +76,7 @@ impl LogStore {
         flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
     }
 
-    /// See [`Log::scrub_small_files`].
+    /// Checks and repairs the log's files other than its segments. See [`Log::scrub_small_files`].
     pub(crate) async fn scrub_small_files(&self, summary: Option<u64>) -> io::Result<Vec<FileDamage>> {
         let ((done, wait), found) = (done(), Arc::<Mutex<_>>::default());
         let (log, finding) = (self.log.clone(), found.clone());

@@ -51,7 +51,8 @@ pub(super) fn without_replaced_notices(
                 waiting = Some(append);
                 continue;
             } else {
-                // Let the leader apply the entry and answer its clients first, so that they do not wait for the notices.
+                // Yield first, so that the leader applies the entry and answers its clients before it sends the commit
+                // notices to the followers.
                 tokio::task::yield_now().await;
             }
             yield append;
@@ -119,11 +120,12 @@ pub(super) fn answers<C: PeerCheck>(
                     let Some(stored) = stored else { return };
                     let holds_purge = is_late && last.is_some_and(|last| peer.purge_goal.is_after(last.index));
                     if stored < last {
-                        // After this error, the engine waits and then sends the other entries again.
+                        // The follower stored only some of the entries. Return an error, after which the engine waits
+                        // and then sends the rest again.
                         link.stored_partially()
                     } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
-                        // A slow follower must not fill this node's disk. After this error, the engine deletes the
-                        // entries and sends a snapshot instead.
+                        // Report a timeout if a slow follower delays the deletion of old entries, which could fill this
+                        // node's disk. The engine then deletes the entries and sends a snapshot instead.
                         link.timed_out(max_wait)
                     } else {
                         continue;
