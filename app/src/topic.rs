@@ -36,7 +36,7 @@ use crate::{
 #[component]
 pub fn TopicPage() -> impl IntoView {
     let path = use_location().pathname;
-    // The URL changes before the next page replaces this one.
+    // Keep the old name when leaving the page, because the URL changes before the next page replaces this one.
     let name = Memo::new(move |old: Option<&String>| {
         name_in(&path.get()).or_else(|| old.cloned()).unwrap_or_default()
     });

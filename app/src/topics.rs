@@ -54,7 +54,7 @@ fn href(filter: &str, sort: TopicOrder, after: &str) -> String {
 
 #[component]
 pub fn TopicsPage() -> impl IntoView {
-    // The router's own map decodes each value twice.
+    // Parse the raw query string, because the router's parameter map decodes each value twice.
     let search = use_location().search;
     let query = memo(move || {
         let [filter, sort, after] = ["filter", "sort", "after"].map(|name| parameter(&search.read(), name));

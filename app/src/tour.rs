@@ -97,7 +97,7 @@ fn main_button(scene: Memo<Scene>, step: Memo<AwaitedEvent>, conversation: OpenC
     });
     let navigate = use_navigate();
     let press = move |event: leptos::ev::MouseEvent| match step.get_untracked() {
-        // A double click on "Next" must not kill a node.
+        // Ignore the second click of a double click, so that a double click on "Next" does not also kill a node.
         _ if event.detail() > 1 => {}
         AwaitedEvent::Done(_) => {
             navigate(&link_after(scene.get_untracked()), pages::in_place());
@@ -111,7 +111,7 @@ fn main_button(scene: Memo<Scene>, step: Memo<AwaitedEvent>, conversation: OpenC
                     "Is anybody there?"
                 });
             }
-            // The suggested text reaches the form only after this event.
+            // Click in the next animation frame, because the suggested text reaches the form only after this event.
             request_animation_frame(move || button_of(&step).iter().for_each(HtmlElement::click));
         }
     };

@@ -44,7 +44,7 @@ fn tally(of: &WorkerList, field: fn(&ListedWorker) -> Option<&str>) -> Vec<(u64,
     counts
 }
 
-/// `name` and `queue` are the selection, and may be empty.
+/// Returns the headline. `name` and `queue` are the selected worker and queue; each may be empty.
 fn headline(of: &WorkerList, name: &str, queue: &str) -> String {
     let (count, hosts) = (
         of.workers.len() as u64,

@@ -47,7 +47,7 @@ pub fn elements(items: &[Item<'_>]) -> Markup {
     svg
 }
 
-/// Returns `text` without control characters, which XML does not allow.
+/// Replaces control characters by spaces, because XML does not allow them.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

@@ -18,7 +18,7 @@ use super::{
 
 /// Maximum number of events in the diagram, at any width and zoom.
 const EVENTS_DRAWN: usize = 512;
-/// A link to a moment selects no event that is further away than this, in microseconds.
+/// A link to a moment selects an event only if the event is at most this far from that moment, in microseconds.
 pub const NEAR_US: i64 = 3_000_000;
 /// The events of a running node reach the page at most this much later than those of the others, in microseconds.
 const LATE_US: i64 = 300_000;
@@ -50,7 +50,7 @@ pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
         .filter(|event| !is_beat(event) && !is_read(event));
-    // Events far after the newest arrival stem from a false clock that was not corrected yet.
+    // Drop events that are dated far after the newest arrival. They come from a wrong clock that was not corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
@@ -73,8 +73,8 @@ pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
 
 /// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
 pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
-    // A range with fewer events can be wider than a range with more events. So a search from the middle could change the
-    // picture when the user pauses.
+    // Use the range at the end of the trace unless the moment lies before its middle. A search from the middle could
+    // give a different range when the user pauses, because a range with fewer events can be wider than one with more.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(

@@ -119,7 +119,8 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &
         .collect()
 }
 
-/// Names each base of the Lamport times at the height `top`, near the first event that counts from that base.
+/// Labels each base (the value subtracted from the shown Lamport times) at the height `top`, near the first event that
+/// uses that base.
 pub fn bases(
     layout: &mut LabelLayout,
     spots: &[EventPosition],

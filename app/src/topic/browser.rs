@@ -1,4 +1,5 @@
-//! The browser's files, clipboard and random numbers. The server runs no event handlers, so it has stand-ins.
+//! Access to the browser's files, clipboard and random numbers. The server build has stubs, because it runs no event
+//! handlers.
 
 pub(super) use self::platform::{chosen_files, copy, new_producer, pasted_text};
 
@@ -11,7 +12,8 @@ mod platform {
 
     use crate::topic::files::{File, MAX_FILES, check_size};
 
-    /// Returns 16 random hexadecimal digits. With `-` and a number, they form an id that the cluster never stores twice.
+    /// Returns a producer id of 16 random hexadecimal digits. Followed by `-` and a number, it forms a message id that
+    /// the cluster never stores twice.
     pub(crate) fn new_producer() -> String {
         let random = || js_sys::Math::random().to_bits();
         format!("{:016x}", random() ^ random().rotate_left(32))

@@ -62,7 +62,7 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
     // focus.
     let to = move |other: Option<u64>| topic.href_selecting(other.or(Some(offset.get())));
     let section = NodeRef::<Section>::new();
-    // On a narrow screen, the message is below the list.
+    // Scroll the message into view if it is below the list, as on a narrow screen.
     Effect::new(move |_| {
         offset.track();
         if let Some(section) = section
@@ -98,7 +98,8 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
             offset.get()
         ))
     });
-    // The record is loaded again when there is a sign that it has appeared or disappeared.
+    // Collect the values that suggest the record has appeared or disappeared. When they change, the record is loaded
+    // again.
     let signs = memo(move || {
         let (window, offset) = (feed.window.read(), offset.get());
         let is_in_range = window.stored.contains(&offset);

@@ -148,11 +148,12 @@ impl Editor {
             }
         });
         let mut text = text_if(!deletes, self.value.get());
-        // A text area converts all line endings to line feeds.
+        // Restore CRLF line endings, because a text area converts all line endings to line feeds.
         if edited.as_ref().is_some_and(|record| record.text.contains("\r\n")) && !text.contains('\r') {
             text = text.replace('\n', "\r\n");
         }
-        // A bucket keeps the history of a deleted key.
+        // In a NATS bucket, delete a key with the header `KV-Operation: DEL`, so that the bucket keeps the key's
+        // history.
         let headers = match &edited {
             _ if deletes => Vec::from_iter(is_bucket.then(|| ("KV-Operation".to_owned(), "DEL".to_owned()))),
             Some(record) if !is_bucket => record.headers.clone().into_iter().collect(),

@@ -37,12 +37,12 @@ pub(super) use self::feed::Feed;
 /// The column of keys is at most this many characters wide.
 const MAX_KEY_CHARS: usize = 24;
 
-/// The field *find*.
+/// The state of the search field *find*.
 #[derive(Clone, Copy)]
 struct Finder {
     typed: RwSignal<String>,
     needle: Memo<Needle>,
-    /// Whether the text filters the loaded messages, because it was not sent to the server.
+    /// True if the text only filters the messages that are already loaded, because it has not been sent to the server.
     is_local: Memo<bool>,
     shared: Memo<columns::Shared>,
 }
@@ -179,7 +179,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
             .filter(|row| !is_local || row.contains(&finder.needle.read()));
         rows.cloned().map(Line::Message).collect()
     };
-    // The excerpt of a message depends on the search text.
+    // Track the search text and the chosen fields, because the excerpt of a message depends on them.
     let search = text(move || {
         let place = feed.opened.get();
         place.search + "\n" + &place.fields
@@ -188,7 +188,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
         Line::Message(row) => (row.offset, row.at_us.cast_unsigned(), search.get_untracked()),
         Line::Deleted(offsets) => (offsets.start, offsets.end, String::new()),
     };
-    // With wasm, the arrow keys replace hundreds of tab stops.
+    // Once wasm runs, take the lines out of the tab order. The arrow keys then replace hundreds of tab stops.
     let tab_index = RwSignal::new("0".to_owned());
     Effect::new(move |_| tab_index.set("-1".to_owned()));
     let draw = move |line| match line {
@@ -208,7 +208,7 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
         )
     });
     view! {
-        // A line must not move away between the press and the release of a click.
+        // Stop following the topic on mouse down, so that a line does not move away before the click is released.
         <ol style=widths on:mousedown=move |_| feed.hold(Tail::Selecting)>
             <For each=lines key=key children=draw />
         </ol>

@@ -1,4 +1,5 @@
-//! The settings of a topic, and purging and deleting it. They stand beside the list while no message is selected.
+//! The settings of a topic, and the controls that purge and delete it. They are shown beside the list while no message
+//! is selected.
 
 mod confirm;
 mod plan;

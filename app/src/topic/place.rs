@@ -31,7 +31,7 @@ impl Start {
     }
 }
 
-/// An empty text means that the parameter is not set.
+/// The parameters of a topic page's URL. An empty string means that the parameter is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) start: Start,
@@ -135,7 +135,8 @@ impl Place {
         !self.search.is_empty() || !self.having.is_empty()
     }
 
-    /// A search does not follow the topic, because the gateway would have to read every new message.
+    /// Returns whether the list follows new messages. A search does not, because the gateway would have to read every
+    /// new message.
     pub(super) fn follows(&self) -> bool {
         self.start == Start::End && self.offset.is_none() && !self.searches()
     }

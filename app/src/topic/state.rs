@@ -108,13 +108,14 @@ impl Topic {
         topic
     }
 
-    /// After a click on a link, the router writes `%25` as `%` into the address bar, which then names another topic.
+    /// Writes the correctly encoded URL back into the address bar. After a click on a link, the router writes `%25` as
+    /// `%`, so the URL would name another topic.
     fn keep_address_encoded(self) {
         Effect::new(move |_| {
             let url = self.href(&self.place.get());
             request_animation_frame(move || {
                 if let (false, Ok(history)) = (self.name.is_disposed(), window().history()) {
-                    // Browsers refuse only when this is called too often.
+                    // Ignore the error: browsers refuse this call only when it is made too often.
                     let _ = history.replace_state_with_url(&JsValue::UNDEFINED, "", Some(&url));
                 }
             });

@@ -44,7 +44,7 @@ fn field(list: List, filter: Memo<String>) -> AnyView {
     });
     let navigate = use_navigate();
     let apply = move |text: &str| {
-        // The user may have typed on, or left the page.
+        // Apply the filter only if the field still has this text. The user may have typed more, or left the page.
         if typed.try_get_untracked().as_deref() == Some(text) {
             let query = list.query.get_untracked();
             let options = NavigateOptions {

@@ -1,4 +1,4 @@
-//! The table of topics, with the names of the families in its margin.
+//! The table of topics. Its margin shows the name of each family (the topics with a common prefix).
 
 use leptos::prelude::*;
 use wiber_api::words::{bytes, counted, grouped};
@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// No family has this prefix, because a name has no space.
+/// The key of the section for topics with problems. It cannot collide with a family's prefix, because topic names have
+/// no spaces.
 const TROUBLED: &str = "in trouble";
 
 fn key_of(family: &TopicFamily) -> String {

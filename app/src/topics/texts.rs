@@ -34,7 +34,7 @@ pub(super) fn order(order: TopicOrder) -> &'static str {
     }
 }
 
-/// Returns whether a filter can be the name of a topic that has a URL.
+/// Returns whether the filter text is a valid topic name that can appear in a URL.
 pub(super) fn is_name(filter: &str) -> bool {
     check_topic(filter).is_ok()
         && !filter.starts_with('^')
@@ -46,7 +46,8 @@ pub(super) fn rate(per_s: f64) -> String {
     per_second(if per_s < 0.05 { 0.0 } else { per_s }).replace("/s", "")
 }
 
-/// Returns the group that is worst off, and the words after the topic's name. A full topic has no such group.
+/// Returns the group with the worst problem, and the text that follows the topic's name. If the problem is a full
+/// topic, no group is named.
 pub(super) fn trouble(row: &TopicRow) -> (String, String) {
     match row.groups.first().filter(|_| !row.is_full) {
         Some(group) => (

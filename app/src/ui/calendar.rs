@@ -42,7 +42,7 @@ impl Zone {
             .map_or((text, self), |text| (text, Self(0)));
         if let Some(time) = parse_time(text) {
             let today = zone.day(now_ms) * DAY_MS + time - zone.offset_ms();
-            // `now_ms` may be up to a minute old.
+            // Allow a minute of slack before choosing yesterday, because `now_ms` may be up to a minute old.
             return Some(if today > now_ms + 60_000 {
                 today - DAY_MS
             } else {

@@ -6,7 +6,7 @@ use wiber_api::words::{NBSP, age, duration, roughly, time_of_day};
 use super::calendar::Zone;
 use crate::live::Live;
 
-/// The present, and the reader's time zone.
+/// The current time, and the user's time zone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clock {
     pub now_ms: i64,

@@ -25,7 +25,8 @@ pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) 
     view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{move || isolated(&text.read())}</a> }.into_any()
 }
 
-/// Returns the `rel` of a link. The router would put a wrong URL into the history if a name contains `%`.
+/// Returns the `rel` attribute for a link: `external` if the link has an encoded `%` or backslash, so that it bypasses
+/// the router. The router would put a wrong URL into the history.
 pub(crate) fn relation(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
 }
@@ -150,7 +151,7 @@ impl Operation {
         self.is_running.set(true);
         self.result.set(None);
         leptos::task::spawn_local(async move {
-            // The component may be gone by then.
+            // Use `try_set`, because the component may be gone when the request ends.
             self.result.try_set(Some(request.await));
             self.is_running.try_set(false);
         });

@@ -24,12 +24,14 @@ pub(crate) fn anchor(href: &str, text: &str) -> Markup {
     markup!(r#"<a href="{href}" rel="{}">{}</a>"#, relation(href).unwrap_or_default(), bdi(text); href)
 }
 
-/// A button that passes `verb` to the table's `act`. `object` completes its name for screen readers.
+/// Renders a button. When it is pressed, the table calls its `act` callback with `verb`. `object` completes the
+/// button's name for screen readers.
 pub(crate) fn action(verb: &str, object: &str) -> Markup {
     markup!(r#"<button type="button" class="word needs-wasm" data-act="{verb}" aria-label="{verb} {object}">{verb}</button> "#; verb, object)
 }
 
-/// Shows `nothing` if there are no rows. `act` gets the verb of a pressed [`action`], and the key of its row.
+/// Renders the table, or the text `nothing` if there are no rows. When the user presses an [`action`] button, `act` is
+/// called with the button's verb and the key of its row.
 pub(crate) fn sheet(
     columns: Columns,
     rows: Memo<Vec<Row>>,
@@ -51,7 +53,7 @@ pub(crate) fn sheet(
             view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=shown(move || content.get())></td> }
         });
         let clicked = move |event: MouseEvent| {
-            // After the first click of a double click, another row may be under the pointer.
+            // Ignore the second click of a double click, because another row may be under the pointer by then.
             if let Some((act, verb)) = act.zip(event_target::<Element>(&event).get_attribute("data-act"))
                 && event.detail() < 2
             {

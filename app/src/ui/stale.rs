@@ -66,7 +66,8 @@ pub fn window_title(live: Live, title: String) -> String {
     match Cause::of(live) {
         Some(Cause::Lost) => "Gateway lost · Wiber".to_owned(),
         Some(Cause::Paused) => format!("Paused: {title}"),
-        // A hidden tab receives no updates, but its title stays visible.
+        // Put the time of the last update into the title, because a hidden tab receives no updates but its title stays
+        // visible.
         None if live.hidden() && live.connection() != Connection::Recorded => {
             format!("As of {}: {title}", to_the_second(live, live.heard_at_ms()))
         }

@@ -17,7 +17,8 @@ fn highest(trend: &Trend) -> f64 {
     trend.values.iter().flatten().copied().fold(0.0, f64::max)
 }
 
-/// Returns the path of a line with one unit of width for each value. `top` is at 1 and zero at 99.
+/// Returns the SVG path of a line, with one unit of width for each value. The value `top` is drawn at y = 1, and zero
+/// at y = 99.
 pub(crate) fn line(values: &[Option<f64>], top: f64) -> Markup {
     let steps = values.iter().enumerate().filter_map(|(at, value)| {
         let pen = if values[..at].last().is_some_and(Option::is_some) {

@@ -28,7 +28,7 @@ pub fn status(node: &NodeSpec) -> Option<NodeStatus> {
     }
 }
 
-/// Why a request had no result.
+/// The reason why an admin request failed.
 pub(crate) struct Refusal {
     pub reason: String,
     /// Whether the same request may succeed later.

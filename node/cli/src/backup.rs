@@ -225,7 +225,7 @@ pub(crate) fn read<T>(
     bail!("it has no base for that moment")
 }
 
-/// Tells the nodes the time of a backup file.
+/// Reports the time of a backup file to the nodes.
 async fn report(nodes: &[NodeSpec], header: &backup::Header) {
     let event = BackupEvent::Stored {
         time_us: header.made_at_us,
@@ -238,7 +238,7 @@ async fn report(nodes: &[NodeSpec], header: &backup::Header) {
 /// Writes the backup to a temporary file beside `path`, checks it, and then renames it to `path`. So an older backup is
 /// replaced only by a complete one. If `path` is a link to a file, that file is replaced.
 fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
-    // Renaming would replace a device such as /dev/null.
+    // Check for a path that is not a regular file, because renaming would replace a device such as /dev/null.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         bail!(
             "{} is not a file; to write elsewhere, send stdout there: wiber backup - > …, or add --follow",

@@ -88,7 +88,7 @@ impl Shared {
                     break;
                 }
                 let own = fields(text).unwrap_or_default();
-                // A field that is truncated in the preview may differ in its hidden part.
+                // Do not treat a truncated field as shared, because the rows may differ in its hidden part.
                 shared
                     .fields
                     .retain(|field| own.contains(field) && !field.as_str().ends_with('…'));

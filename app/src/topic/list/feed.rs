@@ -46,7 +46,8 @@ pub(super) enum Tail {
 pub(crate) struct Feed {
     pub(crate) topic: Topic,
     pub(crate) window: RwSignal<Window>,
-    /// The `Place` at which the window was opened. After the URL changes, it is updated when the answer arrives.
+    /// The view parameters (`Place`) with which the window was opened. After the URL changes, this is updated only when
+    /// the answer arrives.
     pub(super) opened: RwSignal<Place>,
     pub(super) tail: RwSignal<Tail>,
     pub(super) running: RwSignal<Option<Request>>,
@@ -140,7 +141,7 @@ impl Feed {
         }
     }
 
-    /// Sends a request in place of the running one.
+    /// Sends a request, which supersedes any request that is in flight.
     pub(super) fn send(self, request: Request) {
         let path = untrack(|| {
             self.topic
@@ -182,7 +183,8 @@ impl Feed {
                 self.window.write().merge(page);
             }
         }
-        // A lagging node may lack the offsets that the window waits for. Retrying at once would cause an endless loop.
+        // Stop if the answer loaded nothing new. A lagging node may lack the wanted offsets, so retrying at once would
+        // loop forever.
         if request != Request::Open && self.window.read().loaded == loaded_before {
             return;
         }

@@ -19,7 +19,7 @@ pub(super) enum Request {
     /// skipped.
     Tail {
         skipped: u64,
-        /// After a pause, the request asks for as many messages as the window can take.
+        /// True after a pause. The request then asks for as many messages as the window can hold.
         is_resumed: bool,
     },
     /// Loads the window again from this offset on, to find the messages that were deleted.
@@ -70,7 +70,8 @@ impl Request {
         matches!(self, Self::Tail { .. } | Self::Recheck(_))
     }
 
-    /// Returns the request that fills a list that is too short to scroll. Large messages come a few at a time.
+    /// Returns a request for more messages if the list is too short to scroll. That happens because large messages
+    /// arrive only a few per page.
     pub(super) fn filling(place: &Place, window: &Window) -> Option<Self> {
         const MIN_ROWS: u64 = 20;
         let (wanted, may_go_back) = match place.start {

@@ -53,7 +53,8 @@ impl Window {
                 page.rows,
             );
             self.loaded = self.loaded.start.min(page.loaded.start)..self.loaded.end.max(page.loaded.end);
-            // The page may have been read before a purge that the window already knows of.
+            // Apply the topic's offset range again, because the page may have been read before a purge that the window
+            // has already seen.
             self.set_stored(page.stored);
             match self.rows.len().saturating_sub(MAX_ROWS) {
                 0 => {}
@@ -67,7 +68,7 @@ impl Window {
         skipped
     }
 
-    /// Takes note of the topic's ends, and drops the messages below its start.
+    /// Stores the topic's range of offsets, and drops the messages below its start.
     pub(super) fn set_stored(&mut self, stored: Range<u64>) {
         let start = self.stored.start.max(stored.start);
         self.stored = start..self.stored.end.max(stored.end);

@@ -1,4 +1,5 @@
-//! The dialog that changes the settings, purges or deletes. It says the consequence before the user confirms.
+//! The dialog that changes a topic's settings, or purges or deletes the topic. It states the consequence before the
+//! user confirms.
 
 use leptos::{ev::SubmitEvent, html::Dialog, prelude::*, task::spawn_local};
 use serde::Deserialize;

@@ -80,7 +80,7 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan 
     let old = topic.and_then(|topic| topic.policy.as_ref());
     let (mut body, before) = (as_map(new), as_map(&old.cloned().unwrap_or_default()));
     body.retain(|name, value| before.get(name) != Some(value));
-    // A change must name a setting.
+    // If nothing has changed, send the description anyway, because the request must contain at least one setting.
     if body.is_empty() {
         body.insert("description".to_owned(), new.description.clone().into());
     }

@@ -104,7 +104,7 @@ impl Composer {
         }
         self.key.set(record.key.clone().unwrap_or_default());
         self.ttl.set(record.ttl_ms.map(exact_span).unwrap_or_default());
-        // Only NATS clients can publish the rest of a block of headers.
+        // Copy only the plain header lines. Only NATS clients can publish the other parts of a header block.
         let lines = header_lines(&record.line.clone().into());
         self.headers.set(lines.clone());
         self.copied_headers
@@ -146,7 +146,8 @@ impl Composer {
         draft.requests(&new_producer())
     }
 
-    /// Sends until the first failure, also if the user has left for another page of the dashboard.
+    /// Sends the waiting messages until one fails. It continues even if the user has gone to another page of the
+    /// dashboard.
     async fn send_waiting(self) {
         let path = self.topic.api("/records");
         for next in self.outbox.with_untracked(|outbox| outbox.waiting.clone()) {

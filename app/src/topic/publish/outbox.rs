@@ -18,7 +18,7 @@ pub(super) struct Published {
 pub(super) struct Outbox {
     pub(super) waiting: VecDeque<Outgoing>,
     pub(super) stored: Vec<Published>,
-    /// Whether an attempt may have stored the first waiting message.
+    /// Whether an earlier attempt may already have stored the first waiting message.
     is_unknown: bool,
 }
 

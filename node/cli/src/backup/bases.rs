@@ -28,9 +28,10 @@ use crate::output::{print, warn};
 const PART_BYTES: usize = 16 << 20;
 /// After repeated failures, the pause before the next base grows to this time. Each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// Replaces `LONGEST_PAUSE` while new entries cannot be restored for lack of a base.
+/// Used instead of `LONGEST_PAUSE` while new entries cannot be restored because there is no base (full backup) before
+/// them.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
-/// How long a new base waits until the stored pieces reach the base's last entry.
+/// How long a new base waits for the stored pieces (files of log entries) to reach the base's last entry.
 const PIECES_PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 8;
 
@@ -72,7 +73,7 @@ impl Follower<'_> {
         }
     }
 
-    /// After a failure, `files` has the keys that may have been written.
+    /// Takes a base (a full backup). After a failure, `files` lists the keys that may have been written.
     fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut download = self
             .runtime
@@ -144,8 +145,8 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Registers a new base. If the pieces have no position to continue from, they start after this base. Returns whether
-    /// the base follows a gap.
+    /// Registers a new base. If the backup has no position from which to fetch further log entries, it continues after
+    /// this base. Returns whether the base follows a gap in the backed-up log.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
         ensure!(is_own, Changed::Cluster);

@@ -19,7 +19,7 @@ use super::store::{PARTIAL, Store};
 pub(super) const HEAD: &str = "head.json";
 const PARTS: &str = "parts.json";
 
-/// The cluster had committed the log up to `index` at this time.
+/// A point that a backup can restore: the cluster had committed the log up to `index` at this time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Moment {
     pub index: u64,
@@ -259,8 +259,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the time of the backup's last moment, if `us` is at most `silence_s` later. The writer of an idle cluster may
-    /// not have recorded such a recent time yet.
+    /// If the time `us` is at most `silence_s` after the backup's last moment, returns the time of that moment. While a
+    /// cluster is idle, the writer may not have recorded so recent a time yet.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -282,7 +282,7 @@ impl Catalog {
     /// Returns the last moment that can be restored from `base` and the pieces after it.
     pub(super) fn reach(&self, base: Moment) -> Moment {
         let last = self.chain(base.index).last().map_or(base, |piece| piece.end);
-        // If the cluster was idle, the head has a later time for the same last entry.
+        // Prefer the head's time for the same last entry. It is later if the cluster was idle.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
@@ -343,7 +343,7 @@ impl Catalog {
 mod tests {
     use super::*;
 
-    /// The time of each entry is its index.
+    /// Builds a test catalog in which the time of each entry equals its index.
     fn catalog(bases: &[u64], pieces: &[(u64, u64)]) -> Catalog {
         let id = ClusterId(7);
         let bases = bases

@@ -46,7 +46,8 @@ fn follow_url(feed: Feed) {
         } else if let Some(offset) = place.offset {
             feed.hold(Tail::Selecting);
             feed.scroller.reveal(offset);
-            // The links to the previous and the next message need their offsets.
+            // If the selected message is at an end of the list, load the next page, because the links "previous" and
+            // "next" need the neighbours' offsets.
             match untrack(|| feed.shown()).filter(|_| place.search.is_empty()) {
                 Some((first, _)) if offset <= first => feed.extend(Request::Older),
                 Some((_, last)) if offset >= last => feed.extend(Request::Newer),
