@@ -141,7 +141,7 @@ impl Restorer<'_> {
         };
         let batches = self.backup.batches(token, begun)?;
         let count = batches.len();
-        // The joins and the groups are in the last batches.
+        // Often pick a moment among the last batches, because they contain the joins and the groups.
         let moment = || count - 1 - dice.index(dice.pick(&[count, count.min(8)]));
         let (sent, unsent) = batches.split_at(if ending == RestoreEnd::Complete {
             count
@@ -179,13 +179,14 @@ impl Restorer<'_> {
                 self.commit(&[export.abort(token)]).await?;
             }
         }
-        // Late copies of its requests must not revive the restore.
+        // Resend earlier requests of the abandoned restore: late copies must not revive it.
         for late in [&first[..], &unsent[0]] {
             if let Some(Ok(standing)) = send(self.any_host(), late).await {
                 return Err(format!("an abandoned restore goes on as {standing:?}"));
             }
         }
-        // Only a majority spends its reserve on a deletion.
+        // While the disks are full, check only a majority of the nodes, because only a majority spends its disk reserve
+        // on a deletion.
         let nodes = self.cluster.hosts.len();
         if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;
@@ -258,7 +259,7 @@ impl Restorer<'_> {
                 cluster.heal();
             }
             _ => {
-                // The node gets the unfinished restore from a snapshot.
+                // Cut the log first, so that the node gets the unfinished restore from a snapshot.
                 let end = leader.replica().map(|replica| replica.applied_index());
                 let is_cut =
                     |host: &Arc<Host>| host.replica().and_then(|of| Some(of.log().purged()?.1)) >= end;
@@ -273,7 +274,8 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// Lets another program fill all disks, and sends a batch. It must wait, unless cleaning has just freed space.
+    /// Fills all disks, as another program would, and sends a batch. The batch must wait, unless cleaning has just
+    /// freed space.
     async fn fill_disks(&self, batch: &[Record]) -> Checked {
         let (hosts, began) = (&self.cluster.hosts, Instant::now());
         let message = format!("PUB logs {}", "x".repeat(2_000));

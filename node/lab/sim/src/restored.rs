@@ -88,7 +88,7 @@ impl Scenario<'_> {
             hosts[*at].release();
             sleep(self.dice.pause(1, 3_000)).await;
         }
-        // Without new messages, the others have forgotten only their votes.
+        // Sometimes publish nothing, so that the restored nodes forget only their votes.
         if self.dice.permille(750) {
             self.publish_some().await;
         }

@@ -96,7 +96,7 @@ pub fn steps(plan: Plan) -> Outcome {
     })
 }
 
-/// Like [`run`], with clients that let pairs of features meet.
+/// Like [`run`], with clients that test pairs of job features together.
 pub fn pairs(plan: Plan) -> Outcome {
     run_with(Settings::with_pairs(plan.seed), plan, async |world| {
         whole(world).await;
@@ -117,7 +117,8 @@ pub fn restore_queue(plan: Plan) -> Outcome {
     })
 }
 
-/// Runs a simulation in its own thread, because tiny sweeps cannot be turned off again in a thread.
+/// Runs a simulation in a new thread, because the setting for tiny sweeps (deletions in very small steps) cannot be
+/// turned off again within a thread.
 fn in_own_thread(simulate: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     std::thread::spawn(simulate)
         .join()
@@ -317,7 +318,8 @@ async fn whole(world: &World) {
     if world.settings().nats == Some(Nats::FullWorkQueue) {
         return full_work_queue::run(&cluster).await;
     }
-    // Log format 2 brings clients of its own. The others are then fewer, so that all simulations take about equally long.
+    // Start fewer general clients if log format 2 adds its own clients, so that all simulations take about equally
+    // long.
     let clients = match world.settings().format_2_after {
         _ if world.settings().nats == Some(Nats::Shop) => Clients::start_shop(&cluster),
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
@@ -345,7 +347,8 @@ async fn whole(world: &World) {
     }
     faults.abort();
     if !world.settings().pairs.is_empty() {
-        // Some pairs cannot end without the switch, which the faults may have prevented.
+        // Keep requesting the switch of the log format: some pairs cannot finish without it, and the faults may have
+        // prevented it.
         let cluster = cluster.clone();
         tokio::spawn(async move { switch_format(&cluster).await });
     }
@@ -396,7 +399,8 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     cluster.heal();
-    // The scenarios below expect a steady leader, and the operator may still be removing it.
+    // Wait for any membership change to end: the scenarios below need a stable leader, and the operator may still be
+    // removing the leader.
     if timeout(PROGRESS, until(|| !cluster.is_changing.load(Relaxed)))
         .await
         .is_err()

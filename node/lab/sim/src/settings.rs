@@ -40,7 +40,8 @@ pub(crate) enum Tasks {
     WithDeletions,
 }
 
-/// How much of a long task one entry does, in a simulation with steps and children.
+/// How much of a long operation, such as a large deletion, one log entry performs in a simulation with steps and
+/// children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sweeps {
     Usual,
@@ -140,9 +141,11 @@ impl Settings {
         let (mut settings, dice) = (Self::without_nats(seed), Dice::new(seed, "steps", 0));
         settings.use_steps(dice.pick(&[Sweeps::Usual, Sweeps::Tiny]));
         settings.max_ended_jobs = dice.pick(&[1, 20, settings.max_ended_jobs]);
-        // A parent needs many commits, so the cluster must be available for a good part of the time.
+        // Keep the faults well apart: a parent job needs many commits, so the cluster must be available for a good part
+        // of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // `step_faults` also chooses by the seed's remainder, and its choices must occur with each choice of formats.
+        // Add `seed / 3` because `step_faults` also chooses by the seed's remainder, and each of its choices must occur
+        // with each choice of log formats.
         settings.choose_formats(seed + seed / 3);
         settings
     }
@@ -151,7 +154,7 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // Any three consecutive seeds with the same pairs have all three choices.
+        // Offset the seed so that three consecutive seeds with the same pairs cover all three choices of log formats.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
@@ -185,18 +188,19 @@ impl Settings {
         (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());
     }
 
-    /// The first stream switches the log to format 2, without the clients of that format.
+    /// Selects NATS clients. The clients of log format 2 are not started, although the first stream switches the log to
+    /// that format.
     pub(crate) fn use_nats(&mut self, nats: Nats) {
         (self.nats, self.format_2_after, self.interrupts_cleaning) = (Some(nats), None, false);
         self.window = WindowLimits::DEFAULT;
         if nats == Nats::Shop {
-            // The shop repeats ids that have left this window.
+            // Use a small dedup window, so that the `Shop` clients resend ids that have already left it.
             (self.first_log_format, self.window.ids) = (3, 60);
         }
         self.has_latecomer &= nats != Nats::FullWorkQueue;
     }
 
-    /// Only with true clocks can an oracle say when a message must expire.
+    /// Keeps all clocks correct, because only then can an oracle tell when a message must expire.
     fn use_true_clocks(&mut self) {
         self.clocks_are_ahead = false;
         for fault in &mut self.faults {
@@ -206,7 +210,8 @@ impl Settings {
         }
     }
 
-    /// Workers that begin late find groups in log format 1.
+    /// Selects the worker clients, which start after `after`. Workers that start late find groups that were created in
+    /// log format 1.
     pub(crate) fn use_workers(&mut self, after: Duration) {
         (self.workers_after, self.format_2_after, self.interrupts_cleaning) = (Some(after), None, false);
         self.window = WindowLimits::DEFAULT;
@@ -226,7 +231,8 @@ impl Settings {
             NEWEST_LOG_FORMAT
         };
         if tasks == Tasks::WithDeletions {
-            // A worker that joins a deleted queue makes it a plain topic, whose jobs retention would delete.
+            // Turn retention off: a worker that joins a deleted queue recreates it as a plain topic, whose jobs
+            // retention would delete.
             self.retention = Retention::default();
         }
     }
@@ -238,11 +244,11 @@ impl Settings {
             .map(Duration::from_secs);
         let mut retention = retention(&dice);
         if format_2_after > Some(Duration::ZERO) {
-            // A late switch must find a log that retention has cut.
+            // Use a small size limit, so that retention has already cut the log when the format switches later.
             retention.max_bytes = Some(dice.pick(&[1, 10_000]));
         }
         let interrupts_cleaning = format_2_after.is_some() && dice.permille(500);
-        // Cleaning begins only after a node has been the leader for a while.
+        // Use longer pauses between faults, because cleaning begins only after a node has been the leader for a while.
         let fault_pauses_ms: &[u64] = if interrupts_cleaning {
             &[1_500, 3_000]
         } else {

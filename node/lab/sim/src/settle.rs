@@ -18,7 +18,7 @@ const CONVERGENCE: Duration = Duration::from_secs(30);
 /// How long the nodes may take to have the right cluster time after all wall clocks were set right.
 const CLOCKS: Duration = Duration::from_secs(20);
 
-/// `was_ahead` tells whether cluster time was ahead when the faults ended.
+/// Runs the final checks. `was_ahead` tells whether cluster time was ahead when the faults ended.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     let world = &cluster.world;
     let (has_topics, has_nats) = (
@@ -141,7 +141,7 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
             CLOCKS.as_secs()
         ));
     }
-    // This comes last, because the leader may append further entries at any time.
+    // Compare the logs last, because the leader may append further entries at any time.
     if timeout(CONVERGENCE, until(|| has_converged(cluster)))
         .await
         .is_err()

@@ -1,5 +1,5 @@
-//! Brings about two states that random faults rarely reach while parents sleep and handlers run: a node that knows their steps
-//! only from a snapshot, and disks that are full on all nodes.
+//! Creates two situations that random faults rarely produce while parent jobs sleep and handlers run. In the first, a
+//! node knows the jobs' steps only from a snapshot. In the second, the disks of all nodes are full.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -23,7 +23,7 @@ const FILLING: Duration = Duration::from_secs(30);
 const FULL: Duration = Duration::from_secs(3);
 /// Disks that are full for this long drop even the results that parents need.
 const LONG_FULL: Duration = Duration::from_secs(35);
-/// How long the pairs may take to meet, and then to end.
+/// The timeout for both features of each pair to take effect, and then for the pairs' jobs to end.
 const MEETING: Duration = Duration::from_secs(40);
 const CROWDING_PAUSE: Duration = Duration::from_millis(30);
 
@@ -46,7 +46,7 @@ pub(crate) fn prepare(cluster: &Cluster) {
     }
 }
 
-/// Call it with a healed cluster.
+/// Runs the faults of this module. All other faults must have ended.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     await_pairs(cluster, &[Count::PairMet, Count::PairAwaitsFullDisk]).await;
     if fills_disks(cluster) {
@@ -85,14 +85,15 @@ async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
 
 async fn fill_disks(cluster: &Cluster, clients: &Clients) {
     cluster.world.oracle().note_filling_disks();
-    // Another program takes all the space that cleaning frees.
+    // Simulate another program that takes all the space that cleaning frees.
     let crowd = || {
         for host in cluster.hosts.iter() {
             host.set_free_bytes(Some(0));
         }
         cluster.is_full()
     };
-    // The jobs alone may write too little to use up the space that the log has already taken.
+    // Publish extra messages, because the jobs alone may write too little to use up the space that the log has already
+    // allocated.
     let filling = async {
         while !crowd() {
             clients.publish_once(0).await;

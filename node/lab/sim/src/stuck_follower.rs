@@ -1,8 +1,9 @@
-//! Checks a follower that cannot write, in a cluster without other faults. Its disk is full, or the others cannot connect
-//! to it. It still reaches the leader, so it can take messages that it cannot deliver.
+//! Checks a follower that cannot write, in a cluster without other faults. Its disk is full, or the others cannot
+//! connect to it. It still reaches the leader, so it can take messages that it cannot deliver.
 //!
-//! - The follower sends its NATS clients away, and accepts them again when it has caught up.
-//! - It starts no subscription to new records, because it would deliver the records that it lacks.
+//! - The follower disconnects its NATS clients, and accepts them again when it has caught up.
+//! - It starts no subscription to new records, because it would deliver old records that it still lacks as if they were
+//!   new.
 //! - Meanwhile every message reaches a client, even if its consumer makes only one attempt.
 
 use std::time::Duration;
@@ -76,7 +77,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
         }
         Cause::CutOff => {
             world.count(Count::FollowerCutOff);
-            // These cuts outlast the acknowledgement timeout, and mostly end before the follower returns its grants.
+            // Cut the follower off three times. Each cut outlasts the acknowledgement timeout, and mostly ends before
+            // the follower gives back the deliveries that it was granted.
             for _ in 0..3 {
                 cut_off(cluster, host).await;
                 sleep(dice.pause(200, 600)).await;
@@ -87,7 +89,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
             check(cluster, host, first).await
         }
     };
-    // A change of the leader may lose a message that is delivered at most once.
+    // Report a failure only if the leader has not changed, because a leader change may lose a message that is delivered
+    // at most once.
     let is_same_term = cluster.hosts[leader]
         .replica()
         .is_some_and(|replica| replica.followed() == Leader::Own { term });
@@ -105,7 +108,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
     }
 }
 
-/// Takes away the space that cleaning frees, and what the log has reserved ahead, which would last for the whole run.
+/// Keeps the host's disk full: takes away the space that cleaning frees. Also takes the space that the log has
+/// preallocated, which would otherwise last for the whole run.
 async fn keep_full(host: &Host) -> ! {
     loop {
         let log = host.replica().map(|replica| replica.log().clone());

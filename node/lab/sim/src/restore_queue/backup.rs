@@ -36,7 +36,7 @@ impl RestoreIo for Collector<'_> {
 }
 
 impl Backup {
-    /// The queue will come back under this `name`.
+    /// Takes a backup of the queue, which will be restored under `name`.
     pub(super) fn take(cluster: &Cluster, name: &str) -> anyhow::Result<Self> {
         let replicas = cluster.hosts.iter().filter_map(|host| host.replica());
         let replica = replicas

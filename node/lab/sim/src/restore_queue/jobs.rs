@@ -18,7 +18,7 @@ use crate::{clients::Clients, cluster::Cluster, dice::Dice};
 
 /// No simulation lasts this long.
 const NEVER_MS: u64 = 3_600_000;
-/// A queue that delivers nothing for this long has nothing to do.
+/// A queue that delivers nothing for this long counts as drained.
 const QUIET: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl Jobs {
             }
             jobs.fates.insert(job.id().to_owned(), fate);
         }
-        // The leader writes the dead letters.
+        // Wait for the leader to write the dead letters.
         sleep(QUIET / 2).await;
         Ok(jobs)
     }

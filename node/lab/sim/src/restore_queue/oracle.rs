@@ -1,4 +1,5 @@
-//! Checks what the nodes show of a queue during and after its restore. The general oracle knows no restores.
+//! Checks what the nodes show of a queue during and after its restore. The simulator's general oracle does not model
+//! restores.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,8 @@ impl<'a> Oracle<'a> {
             name,
             dice: Dice::new(cluster.world.seed(), "restore oracle", 0),
             expected: BTreeMap::new(),
-            // Under the same name, the first restore replaces the original.
+            // Record what must be left without a restore. If the original queue's name is used, that is nothing,
+            // because the first restore replaces the original.
             without_restore: RestoreLeftovers::of(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
@@ -191,7 +193,7 @@ impl<'a> Oracle<'a> {
         Ok(())
     }
 
-    /// Waits until this many nodes have nothing of a restore.
+    /// Waits until at least `nodes` nodes have no leftovers of the restore.
     pub(super) async fn check_nothing_is_left(&self, nodes: usize) -> Checked {
         let expected = &self.without_restore;
         let all = || {

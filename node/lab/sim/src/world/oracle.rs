@@ -127,7 +127,7 @@ struct Inner {
     unlocated: Vec<(String, String)>,
     histories: Histories,
     book: GroupOracle,
-    /// See `groups/engine.rs`.
+    /// The reference state, which applies the same log as the nodes but never restarts. See `groups/engine.rs`.
     reference: wiber_state::State,
     requests: Requests,
     streams: nats::Streams,

@@ -1,4 +1,5 @@
-//! A build profile can turn assertions off for one crate, and all other tests would still pass.
+//! Checks that the Raft engine's validator is on. A build profile can turn assertions off for one crate, and no other
+//! test would notice.
 
 use std::error::Error;
 

@@ -1,6 +1,7 @@
 //! One person's devices mark a conversation as read through all nodes at once, while nodes are cut off in turn.
 //!
-//! The oracle knows two numbers. No answer may be below a marker that was confirmed before its request, or above all requests.
+//! The oracle tracks two bounds. An answer must not be below a read marker that was confirmed before its request, and
+//! not above the highest requested marker.
 //!
 //! Two smaller runs let markers race against deletions, and the removals of one user against each other.
 

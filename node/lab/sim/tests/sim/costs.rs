@@ -45,7 +45,8 @@ async fn fill(cluster: &Cluster, jobs: u64) {
     }
 }
 
-/// Sends `first`, and acknowledges each job with `then` behind it. It answers `at_once` jobs together, until none is `left`.
+/// Acts as a worker: sends `first`, and then acknowledges each job, with `then` appended to the acknowledgement. Sends
+/// `at_once` answers together, and stops when `left` is 0.
 async fn work(mut wire: Wire, [first, then]: [&str; 2], at_once: usize, left: &Cell<u64>) {
     let mut answers = Vec::new();
     wire.send(first).await;
@@ -108,7 +109,7 @@ fn workers_with_one_job_each_read_a_cleaned_backlog_once() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert!(replica.state().chunk_of("q", JOBS).is_some());
-        // Other entries push the chunks out of the log's memory.
+        // Publish other entries, to push cleaning's chunks out of the log's in-memory cache.
         let mut wire = at_leader(cluster);
         for _ in 0..100 {
             wire.send(&format!("PUB other {}", "x".repeat(10_000))).await;

@@ -1,11 +1,12 @@
-//! A cut of the log that meets a change of the leader.
+//! Tests a deletion of the log's start (a cut) that coincides with a change of the leader.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_sim::{clients::Wire, run::healthy};
 
-/// Regression: the engine put the deletion off for a silent follower, and forgot it. A full disk then stayed full.
+/// Regression test: the Raft engine postponed deleting the log because of an unresponsive follower, and never did it
+/// later. A full disk then stayed full.
 #[test]
 fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
     let outcome = healthy(0, 3, async |cluster| {
@@ -17,7 +18,7 @@ fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
         let purged = || replica.log().purged().map(|(_, index)| index);
 
         let mut wire = Wire::connect(cluster, old).expect("a node that listens");
-        // An erasure needs a newer log format, to which a queue switches.
+        // Declare a queue, which switches the log to the newer format that an erasure needs.
         wire.send("QUEUE q").await;
         let answer = wire.line(Duration::from_secs(1)).await.expect("an answer");
         assert!(answer.starts_with("OK "), "{answer}");

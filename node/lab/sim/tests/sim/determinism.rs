@@ -42,7 +42,7 @@ fn storing_the_trace_does_not_change_the_run() {
     assert_eq!((kept.failure, kept.simulated), (bare.failure, bare.simulated));
 }
 
-/// Otherwise a run of many seeds fills the memory.
+/// A simulation must free all its memory, because a run of many seeds would otherwise exhaust the memory.
 #[test]
 fn a_simulation_leaves_nothing_in_memory() {
     for seed in 0..6 {

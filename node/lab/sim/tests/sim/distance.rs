@@ -94,7 +94,7 @@ fn a_leader_that_reaches_a_minority_makes_way_for_another() {
             }
             let is_replaced = || leader(cluster).is_some_and(|(_, now)| now > term);
             assert!(until(is_replaced, Duration::from_secs(4)).await, "seed {seed}");
-            // The node may not know the new leader yet.
+            // Retry the publish, because the node may not know the new leader yet.
             let acknowledged = async {
                 while publish(cluster, bridge).await.is_err() {
                     sleep(Duration::from_millis(10)).await;
@@ -109,7 +109,8 @@ fn a_leader_that_reaches_a_minority_makes_way_for_another() {
     }
 }
 
-/// All nodes run on one machine, which gets no processor time for a while. Nobody may be blamed for that.
+/// All nodes run on one machine, which gets no processor time for a while. No node may be suspected because of that
+/// pause.
 #[test]
 fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
     for seed in 0..SEEDS {
@@ -139,7 +140,8 @@ fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
     }
 }
 
-/// A leader that fails is replaced as soon as before, although a node no longer trusts its own timers blindly.
+/// A node allows for its own pauses before it suspects the leader. That must not delay the replacement of a leader that
+/// really fails.
 #[test]
 fn a_paused_leader_is_replaced_within_a_second() {
     for seed in 0..SEEDS {

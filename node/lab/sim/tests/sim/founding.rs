@@ -33,8 +33,8 @@ fn has_stored_cluster(host: &Host) -> bool {
         .is_some_and(|identity| identity.cluster_id.is_some())
 }
 
-/// Lets the founder crash after `polls` polls of its tasks. Of five nodes, a second one fails with it. Breaks if the
-/// other nodes had already applied the first entry.
+/// Crashes the founder after `polls` polls of its tasks. In a cluster of five, a second node fails with it. Returns
+/// `Break` if the other nodes had already applied the first entry.
 async fn lose_founder(
     cluster: &Cluster,
     polls: u64,

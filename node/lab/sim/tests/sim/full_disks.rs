@@ -7,7 +7,7 @@ use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 use wiber_sim::{clients::Wire, cluster::Cluster, full_disk::check_former_leader, run::healthy};
 use wiber_state::mutant::{Mutant, break_promise};
 
-/// A full leader has handed its leadership over by then.
+/// The time within which a leader with a full disk hands over its leadership.
 const SETTLING: Duration = Duration::from_secs(12);
 
 async fn ask(cluster: &Cluster, node: usize, command: &str) -> String {

@@ -59,7 +59,7 @@ fn an_expired_numbered_id_is_refused_by_every_node() {
     assert_eq!(outcome.failure, None);
 }
 
-/// The leader cannot send the entry, so nothing is committed for as long as it leads.
+/// A leader cannot send an entry whose only copy is damaged, so nothing is committed until it steps down.
 #[test]
 fn a_leader_whose_only_copy_of_an_uncommitted_entry_is_damaged_makes_way() {
     // In some runs the entry still reaches a follower, and the leader stays. Every run must store messages again.
@@ -75,7 +75,7 @@ fn is_replaced_after_damage(seed: u64) -> bool {
         let (leaders, followers): (Vec<_>, Vec<_>) = cluster.hosts.iter().partition(|host| host.leads());
         let leader = leaders[0];
         let mut wire = Wire::connect(cluster, leader.index).expect("a node that listens");
-        // The first follower also lacks committed entries.
+        // Publish three records first, so that the first follower also lacks committed entries.
         for (follower, records) in followers.iter().zip([3, 0]) {
             follower.held_down.store(true, Relaxed);
             follower.hurry.store(true, Relaxed);
@@ -83,7 +83,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
             tokio::time::sleep(Duration::from_millis(10)).await;
             publish(&mut wire, records).await;
         }
-        // The entry is too large to stay in the leader's memory, once the requests that contain it have timed out.
+        // Publish an entry so large that it leaves the leader's memory once the requests that contain it have timed
+        // out.
         let sent = wire.send(&format!("PUB t {}", "x".repeat(12_000))).await;
         sent.expect("a node that listens");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -102,7 +103,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
     is_replaced.into_inner()
 }
 
-/// No member can acknowledge on a full disk, but expiring records still move the clock past its deadlines.
+/// On a full disk, no group member can acknowledge. Expiring records still advance the replicated clock past the
+/// members' deadlines, which must not use up attempts.
 #[test]
 fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
     let outcome = healthy(1, 1, async |cluster| {

@@ -76,7 +76,7 @@ fn a_suspended_process_does_not_blame_its_disk() {
     check(1, async |cluster, leader| {
         let host = &cluster.hosts[0];
         let process = host.process().expect("it runs");
-        // A probe is open when the process stops.
+        // Make the disk hang, so that a disk probe is still in progress when the process is paused.
         host.disk_hangs.store(true, Relaxed);
         sleep(Duration::from_secs(3)).await;
         process.pause();

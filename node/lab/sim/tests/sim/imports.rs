@@ -1,5 +1,6 @@
-//! A stream is copied in two passes while nodes lose power. Each step goes to all nodes at once, like repeats that meet
-//! their originals. Then the messages that its consumer has given up are redriven in the same way.
+//! A stream is copied in two passes while nodes lose power. Each step is sent to all nodes at once, as when retries
+//! race with the original request. Then the messages that the stream's consumer has given up are redriven in the same
+//! way.
 
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
         let after = source.last().map_or(0, |message| message.sequence);
         let (mut last, known) = (after, source.len());
         source.extend((0..20).map(|_| {
-            // With this mutant, a repeated gap makes the nodes panic before their copies can be compared.
+            // Use no gaps with this mutant, because a repeated gap would make the nodes panic before their copies can
+            // be compared.
             let kinds = if mutant::is_broken(Mutant::ImportNotFenced) {
                 1
             } else {

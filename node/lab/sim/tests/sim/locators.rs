@@ -1,5 +1,6 @@
-//! A node reads a conversation among many by its locators. Whatever happens to them, it answers as it does without them,
-//! and soon reads few bytes again. The general simulation has locators, too, but does not count bytes.
+//! A node reads one conversation among many with its locators (files with the position of each record). If these files
+//! are lost or damaged, the node must give the same answers, and soon read few bytes again. The general simulation has
+//! locators, too, but does not count bytes.
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
 
@@ -10,9 +11,9 @@ use wiber_state::mutant::{Mutant, break_promise};
 
 const TOPICS: usize = 70;
 const ROUNDS: usize = 10;
-/// A node has restarted and written its locators by then, even after an error.
+/// The time within which a node restarts and writes its locators, even after an error.
 const SETTLING: Duration = Duration::from_secs(15);
-/// The entries of one topic have about 70 KB.
+/// The most that a read with locators may load. For comparison, the entries of one topic have about 70 KB.
 const FEW_BYTES: u64 = 12_000;
 
 struct Case<'a> {

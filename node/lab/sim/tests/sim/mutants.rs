@@ -23,7 +23,8 @@ fn is_detected_from(first_seed: u64, broken: Mutant, words: &str) {
     is_detected_by(later, broken, words);
 }
 
-/// Checks that the oracle whose failure has these words detects the mutant. With some seeds, another oracle is first.
+/// Checks that some seed detects the mutant with a failure that contains `words`. With other seeds, another oracle may
+/// detect the mutant first.
 pub(crate) fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Mutant, words: &str) {
     catch_panics();
     let is_detected = (0..SEEDS).any(|seed| {

@@ -1,4 +1,5 @@
-//! Lets every pair of the features of jobs meet, and tests that the right oracle detects each of their mutants.
+//! Tests every pair of job features together, and checks that the right oracle detects each of their mutants
+//! (deliberate bugs).
 
 use wiber_sim::{
     count::Count,

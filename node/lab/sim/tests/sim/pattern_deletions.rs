@@ -1,4 +1,5 @@
-//! A reader that resumes a pattern with `--deletions` hears of each loss, wherever the node's index has the lost records.
+//! A reader that resumes a pattern subscription with `--deletions` is told of every deletion that it missed, wherever
+//! the deleted records were in the node's index.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ async fn check(cluster: &Cluster, times: &[u64]) {
                 .collect();
             match read {
                 ..5 if is_asked => assert_eq!(told, [1], "{lines:?}"),
-                // Directly at the gap, a false alarm is allowed.
+                // A reader that resumes exactly at the last deleted record may get a needless `DELETED` line.
                 5 if is_asked => {}
                 _ => assert!(told.is_empty(), "{lines:?}"),
             }

@@ -99,7 +99,7 @@ impl CommittedLog {
         offset <= self.model.now(topic).trimmed
     }
 
-    /// Returns whether the record was stored after the log entry `index`.
+    /// Returns whether the record still existed after the log entry `index` was applied.
     pub(super) fn is_live(&self, record: &RecordLine, index: u64) -> bool {
         let stored = self.model.at(&record.topic, index).get(record.offset);
         stored.is_some_and(|stored| stored.line.logical_time == record.logical_time)
@@ -259,7 +259,8 @@ impl Oracle {
         let cut = replica.state().upkeep.cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
-            // The node's process has ended. After its restart, the oracle compares the log from the beginning.
+            // A read fails if the node's process has ended. After the node's restart, the oracle compares its log from
+            // the beginning.
             let Ok(part) = log.read(cursor.next, applied + 1, READ_BYTES) else {
                 return;
             };
@@ -272,7 +273,8 @@ impl Oracle {
                 inner.committed(world, who, &stored, crc);
             }
         }
-        // A node applies some entries in several steps. Between them, its state matches no state of the reference.
+        // Skip the comparison while the node applies an entry in several steps, because its state between the steps
+        // matches no state of the reference.
         if applied < inner.log.len()
             && !replica.state().is_walking()
             && std::mem::replace(&mut cursor.compared, applied) != applied
@@ -282,7 +284,8 @@ impl Oracle {
             if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
-            // A snapshot of format 1 already shows the effect of a later retention entry.
+            // Compare topics only from log format 2 on, because a snapshot of format 1 already shows the effect of a
+            // later retention entry.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)
@@ -333,7 +336,8 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
     }
 }
 
-/// Calls [`wiber_state::State::check`], except for the mutants that it would detect before their own oracles.
+/// Calls [`wiber_state::State::check`]. Skips the call for some mutants (deliberate bugs), which it would detect before
+/// the oracles that they are meant to test.
 fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
     use wiber_state::mutant::{Mutant, is_broken};
     let own = [
@@ -346,7 +350,7 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::DeletedChildNotCounted,
         Mutant::StepsOutliveJob,
     ];
-    // The cards of ended jobs pile up. Fewer checks keep their cost for each entry constant.
+    // Check less often as ended jobs accumulate, so that the cost of the checks per entry stays constant.
     let is_due = state
         .applied
         .is_none_or(|at| at.index.is_multiple_of(1 + state.ended_jobs() / 16));

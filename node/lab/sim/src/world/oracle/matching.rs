@@ -11,13 +11,15 @@ pub(super) struct ConsecutiveRecords {
     pattern: Pattern,
     after: u64,
     until: u64,
-    /// The subscriber was told that retention deleted records up to this Lamport time. It must still get the live ones.
+    /// The subscriber was told that retention deleted records up to this Lamport time. It must still receive those that
+    /// were not deleted.
     skipped: u64,
 }
 
 impl Oracle {
     /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
-    /// `until` are their Lamport times. The check waits for the next look at the cluster, which may show a deletion.
+    /// `until` are their Lamport times. The check is deferred until the oracle next reads the nodes' logs, which may
+    /// show a deletion.
     pub fn follows(&self, who: &str, pattern: &Pattern, (after, until): (u64, u64), skipped: u64) {
         let step = ConsecutiveRecords {
             who: who.to_owned(),
@@ -42,7 +44,8 @@ impl Oracle {
             .log
             .index_after(after)
             .saturating_sub(u64::from(STATE_LIMITS.segment_entries));
-        // The estimate may include a whole chunk, and a chunk can cover many index segments.
+        // Widen the limit if cleaning has copied these entries: the node's estimate may include a whole chunk of
+        // copies, which can cover many index segments.
         let first_index = if Some(first_index) <= inner.log.copied {
             0
         } else {

@@ -76,7 +76,8 @@ impl Revocations {
         self.indexes.len() > STATE_LIMITS.revoked_names && self.indexes.last() > Some(&sender.opened_index)
     }
 
-    /// A call begins after the one before it has returned.
+    /// Checks that no copy of a successful call takes effect after a later call. Calls are sequential: each begins
+    /// after the previous one has returned.
     fn call_applied(&mut self, world: &World, index: u64, record: &Record) {
         let number = match record.extras().work_op.as_ref().map(|op| &op.action) {
             Some(WorkAction::Define { changes, .. }) => changes.max_deliveries.unwrap_or(0),

@@ -1,8 +1,8 @@
-//! Checks the runs of schedules, by their ids and their stamps alone.
+//! Checks the runs of schedules, using only their ids and timestamps.
 //!
 //! - A run is stored once, and never early. It has the text of the newest declaration.
-//! - Of the runs that were due when one was stored, no further one follows.
-//! - While its times stay the same, a schedule keeps its rhythm.
+//! - Once a run is stored, no other run that was already due at that time is stored.
+//! - While a schedule's times are unchanged, its runs stay aligned with its first run.
 //! - A paused schedule has only the runs that are requested, and each request stores one.
 //! - A topic has one schedule of a name, and no request for another topic ends a queue's schedule.
 //!

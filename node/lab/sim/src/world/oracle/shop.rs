@@ -1,10 +1,11 @@
-//! Checks what log format 3 adds to streams, against an account of its own of what the reference has stored.
+//! Checks the stream features of log format 3 with a simulated shop. The oracle tracks independently what the reference
+//! state has stored.
 //!
 //! - No message is stored twice, however late its publisher repeats it, and a batch is stored whole.
-//! - An order stays until it is billed. It is billed once, in the order of its subject. At the end it is deleted, unless an
-//!   advisory says that it was given up.
+//! - An order stays until it is billed. It is billed once, in the order of its subject. At the end it is deleted,
+//!   unless an advisory says that it was given up.
 //! - Each schedule fires once, and each session gets one marker.
-//! - A session ends by the world's time, also over a time without a leader.
+//! - A session expires by the simulation's true time, even across a period without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ pub(crate) const ALARMS: &str = "SHOP_ALARMS";
 pub(crate) const TIMED: &str = "SHOP_TIMED";
 const STREAMS: [&str; 4] = [ORDERS, BILLS, ALARMS, TIMED];
 pub(crate) const TTL_US: u64 = 3_000_000;
-/// Cluster time may gain or lose this much against the world's time while a session lives.
+/// Cluster time may gain or lose this much against the simulation's true time during a session's lifetime.
 const SLACK_US: u64 = 300_000;
 
 #[derive(Default)]

@@ -1,16 +1,16 @@
-//! Keeps an account of jobs with steps, signals and children.
+//! Keeps an independent model (the *account*) of jobs with steps, signals and children.
 //!
 //! | file | what it checks |
 //! |---|---|
 //! | `steps/requests.rs` | the outcome of each step, wait, piece of a join and signal in the log |
 //! | `steps/audit.rs` | after each entry: which jobs start, sleep, wake and end, and what is left of them |
-//! | `steps/children.rs` | that children spare their parent, when their join ends, and how long their results wait for room |
+//! | `steps/children.rs` | that children never displace their parent, when their join ends, and how long their results wait for disk space |
 //! | `steps/reports.rs` | what handlers have run and read |
 //! | `steps/retries.rs` | what the retry of a parent does to its joins and children |
 //! | `steps/rivals.rs` | with `--pairs`: unique names, keys, priorities and limits |
 //!
-//! The account follows from the log's requests, and from the jobs that the reference has in its groups. It never takes a step
-//! or the end of a child from the cards and joins, which are what it checks.
+//! The account is computed from the requests in the log, and from the jobs in the groups of the reference state. It
+//! never reads a step or a child's end from the state's job cards and joins, because those are what it checks.
 
 mod audit;
 mod children;
@@ -92,7 +92,7 @@ struct Job {
     lacks_result: bool,
     /// Set if the current entry has retried the job.
     retry: Option<Retry>,
-    /// The join that the error of its last attempt names.
+    /// The join that the error of the job's last attempt names as the cause.
     blamed: Option<usize>,
     /// With `--pairs`: whether it was delivered, and whether a worker has extended it.
     has_started: bool,
@@ -110,7 +110,7 @@ struct Job {
     /// The positions in [`StepOracle::joins`] of the job's own joins, and of the join in which the job is a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
-    /// Its last join, unless it has stored a value since.
+    /// The job's last join, unless the job has stored a step's value since.
     last_join: Option<usize>,
     /// The name of the wait or join in which it sleeps.
     sleeps_in: Option<String>,
@@ -150,7 +150,7 @@ struct Join {
     children: Vec<usize>,
     is_detached: bool,
     is_listed: bool,
-    /// What had become of each child when the handler got past the join.
+    /// The state of each child at the time when the parent's handler continued past the join.
     ends: Option<Vec<Life>>,
     /// The `ends` and `children` that retries of the parent have undone, keyed by the parent's last delivery before each
     /// retry.
@@ -159,8 +159,8 @@ struct Join {
     reopened_at: u64,
     /// Whether the children without results must be stored again when the parent next lists them.
     renews: bool,
-    /// Whether a renewed parent has inherited the join from a parent that had ended. Results may have been deleted in
-    /// between.
+    /// Whether the join was inherited: its parent had ended, and was then stored again as a new job. Results may have
+    /// been deleted in between.
     is_inherited: bool,
     /// A retry of the parent that has not renewed the join's children yet.
     due_retry: Option<Retry>,
@@ -195,7 +195,7 @@ impl Job {
             | (Life::Cancelled | Life::Gone, JobStatus::Cancelled) => true,
             (Life::Dead, JobStatus::Cancelled) => self.is_purged,
             (Life::Gone, JobStatus::Lost) => self.has_ttl,
-            // Without the record of a child, its join keeps the last end that it has counted.
+            // If a child was purged, its join keeps showing the last end that it counted, which may be `Dead`.
             (_, JobStatus::Dead) => self.is_purged && self.deaths > 0,
             _ => false,
         }
@@ -228,7 +228,7 @@ fn require(holds: bool, fault: &str, job: &Job) -> Result<(), String> {
 }
 
 impl StepOracle {
-    /// Notes what an entry does to the jobs, and checks the reference `state` after it.
+    /// Applies an entry to the modelled jobs, and checks the reference `state` after that entry.
     pub(super) fn follow(
         &mut self,
         world: &World,
@@ -270,7 +270,7 @@ impl StepOracle {
         &mut self.jobs[at]
     }
 
-    /// Follows a record that is neither a step nor a signal.
+    /// Applies a record that is neither a step nor a signal.
     fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome) {
         if let (Some((queue, receipt)), PublishOutcome::Published { .. }) = (record.extras().note(), outcome)
             && let Some(at) = self.find(queue, serial_at(receipt.offset))
@@ -345,7 +345,8 @@ impl StepOracle {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
-                    // A tiny sweep deletes the result in some later entry.
+                    // Mark the result as deleted only with usual sweeps. With tiny sweeps, the deletion happens in some
+                    // later entry.
                     job.lacks_result |=
                         job.life == Life::Done && world.settings().steps == Some(Sweeps::Usual);
                 }

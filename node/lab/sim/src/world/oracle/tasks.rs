@@ -1,8 +1,9 @@
-//! Keeps an account of the *tasks*: jobs that clients name by their ids. This file checks their unique names, and
-//! [`answers`] what clients are told about them.
+//! Keeps an independent model (the *account*) of the *tasks*: jobs that clients name by their ids. This file checks
+//! their unique names, and [`answers`] checks what clients are told about them.
 //!
-//! The account follows from the log's requests, and from the jobs that the reference has in its group or delayed. It never
-//! takes a job's state from the cards, which are what it checks. A job may leave the queue only for a cause in the log.
+//! The account is computed from the requests in the log, and from the jobs that are delayed or in the group in the
+//! reference state. It never reads a job's state from the state's job cards, because those are what it checks. A job
+//! may leave the queue only for a cause in the log.
 
 mod answers;
 mod figures;
@@ -35,7 +36,7 @@ pub(super) struct Tasks {
     ids: BTreeMap<String, usize>,
     /// The ids of the purges and deletions that were made.
     changes: BTreeSet<String>,
-    /// The last entry.
+    /// The index of the last applied entry.
     index: u64,
     clients: answers::Reports,
     programs: programs::Programs,
@@ -80,7 +81,8 @@ impl Job {
     }
 }
 
-/// Returns whether a record belongs to the queue of the tasks, to its dead letters or to its released results.
+/// Returns whether a record belongs to the tasks' queue, to its dead letters, or to the topic in which released clients
+/// expect its results.
 pub(super) fn concerns(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
@@ -109,7 +111,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
 }
 
 impl Tasks {
-    /// Notes what an entry does to the tasks, and checks the reference `state` after it.
+    /// Applies an entry to the modelled tasks, and checks the reference `state` after that entry.
     pub(super) fn follow(
         &mut self,
         world: &World,
@@ -139,7 +141,8 @@ impl Tasks {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
-        // A job can count twice, with its released result.
+        // Double the count, because a job can count twice towards the limit: once itself, and once for its result in
+        // the released form.
         let is_crowded = 2 * ended > world.settings().max_ended_jobs;
         for job in &mut self.jobs {
             let may_go = match change {
@@ -147,7 +150,8 @@ impl Tasks {
                 Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
                 _ => false,
             };
-            // An older job is known only by its released result, which the cluster's retention may delete.
+            // A job from before log format 5 is known only by its result in the released form, which the cluster's
+            // retention may delete.
             let is_unrecorded = job.is_older
                 && (job.end() != Some(JobStatus::Done) || world.settings().retention != Retention::default());
             if (may_go || is_crowded || is_unrecorded) && job.end() > Some(JobStatus::Dead) {
@@ -271,7 +275,8 @@ impl Tasks {
             job.is_purged |= job.end().is_none();
             if deletes && job.deleted_at.is_none() {
                 job.deleted_at = Some(self.index);
-                // An end in this very entry stays in the account.
+                // If the job has ended in this same entry, keep that end, and record the cancellation at the next
+                // index.
                 let is_new_end = job.end().is_some() && job.ends.contains_key(&self.index);
                 job.ends
                     .insert(self.index + u64::from(is_new_end), Some(JobStatus::Cancelled));
@@ -300,7 +305,8 @@ impl Tasks {
             };
             job.has_started |= is_pending;
             if job.serial.is_none() {
-                // A delayed job that came by `PUBLISH` has its serial only in its card.
+                // Read the serial from the reference state, because a delayed job that came by `PUBLISH` has it nowhere
+                // else.
                 let named = JobRef {
                     id: job.id.clone(),
                     serial: None,

@@ -18,7 +18,7 @@ use crate::{count::Count, world::World};
 #[derive(Clone, Default)]
 pub(super) struct Topic {
     exists: bool,
-    /// How often a topic of this name was deleted.
+    /// How many times a topic of this name was deleted.
     generation: u64,
     pub settings: Option<TopicPolicy>,
     /// The offset before the log start offset.

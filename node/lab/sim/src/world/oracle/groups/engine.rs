@@ -1,8 +1,8 @@
 //! Checks the groups of log format 3, in which `apply` chooses the deliveries.
 //!
-//! The log does not name these choices. So the oracle applies it to a *reference*: a state that never restarts, and with
-//! which every node must agree. The reference is not trusted. The oracle keeps its own account of what is done, and
-//! checks each choice of the reference against it.
+//! The log does not contain these choices. So the oracle applies the log to a *reference*: a state that never restarts,
+//! and with which every node must agree. The reference is not trusted. The oracle tracks separately which records are
+//! done, and checks each choice of the reference against that.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// What the oracle notes about a group beyond the status of its records.
+/// What the oracle tracks about a group besides the status of its records.
 #[derive(Default)]
 pub(super) struct Account {
     /// The number of the last checked delivery.
@@ -40,7 +40,8 @@ pub(super) struct Account {
     receipts: BTreeMap<u64, u64>,
     /// The holder of each record's last delivery.
     tokens: BTreeMap<u64, u64>,
-    /// The holders that a full disk has excused. A worker may see their attempts again.
+    /// The workers (holders) whose attempts do not count because a disk was full. A worker may receive these attempts
+    /// again.
     excused: BTreeSet<u64>,
     /// The deliveries without an answer, by their numbers.
     held: BTreeMap<u64, HeldJob>,
@@ -49,7 +50,7 @@ pub(super) struct Account {
     rejected: BTreeSet<u64>,
     parked: BTreeSet<u64>,
     redriven: BTreeSet<u64>,
-    /// The offsets of the marked dead letters.
+    /// The offsets of the dead letters that were already redriven or dropped.
     settled: BTreeSet<u64>,
     /// The last value that an accepted change has named for each setting.
     settings: BTreeMap<&'static str, wiber_protocol::settings::Value>,
@@ -217,7 +218,7 @@ impl Model {
         }
     }
 
-    /// Checks that no delivered record has vanished, and that no holder has lost a record before its time.
+    /// Checks that no delivered record has vanished, and that no record was taken from its worker before the timeout.
     fn check_pending(&mut self, world: &World, group: &Consumer, stored: &Topic, now_ms: u64) {
         let open: BTreeMap<_, _> = group.open_records().collect();
         let mut out = self.records.iter().filter(|(_, status)| **status != Status::Done);
@@ -246,7 +247,8 @@ impl Model {
 }
 
 impl Inner {
-    /// Notes a change of a group, a dead letter or a finish, with the `outcomes` of the reference.
+    /// Applies a change of a group, a dead letter or a finish to the model. `outcomes` are the results in the reference
+    /// state.
     pub(in crate::world::oracle) fn work(
         &mut self,
         world: &World,
@@ -401,7 +403,7 @@ impl Inner {
         }
     }
 
-    /// Checks what the reference has chosen in the entry at `index`.
+    /// Checks the deliveries that the reference state has chosen in the entry at `index`.
     pub(in crate::world::oracle) fn audit(&mut self, world: &World, index: u64) {
         let now_ms = self.reference.clock_ms;
         for ((topic, name), model) in &mut self.book.groups {
@@ -438,7 +440,7 @@ impl Inner {
                 } in group.handouts(holder, checked)
                 {
                     let delivery = u32::try_from(attempt).unwrap_or(u32::MAX);
-                    // An attempt that was never sent is made again.
+                    // The attempt number may repeat, because an attempt that never reached a worker is made again.
                     let count = model.count(offset);
                     if !model.owes(offset, stored)
                         || !(count..=count + 1).contains(&delivery)

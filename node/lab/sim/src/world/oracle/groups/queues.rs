@@ -1,7 +1,8 @@
-//! Checks queues against an account of its own: their records here, and the jobs of each group in [`jobs`].
+//! Checks queues against an independent model. This file models their records, and [`jobs`] the jobs of each group.
 //!
-//! The account follows from the log's requests. From the reference it takes only which of them were accepted, and the
-//! deliveries. A record may vanish by a purge, a limit or the cluster's retention, and otherwise only when it is done.
+//! The model is computed from the requests in the log. From the reference state, it takes only the deliveries and which
+//! requests were accepted. A record may be deleted by a purge, a limit or the cluster's retention, and otherwise only
+//! when it is done.
 
 mod jobs;
 mod lanes;
@@ -53,8 +54,8 @@ struct Records {
     live: BTreeMap<u64, Stored>,
     /// What the current entry has purged.
     purged: BTreeSet<u64>,
-    /// The records that a limit or a time to live may have deleted in the current entry. A limit spares them if it deleted
-    /// done records first.
+    /// The records that a limit or a time to live may have deleted in the current entry. They may also still exist,
+    /// because a limit deletes done records first.
     at_risk: BTreeSet<u64>,
 }
 
@@ -115,7 +116,7 @@ impl Queue {
         self.groups.values_mut().for_each(|jobs| jobs.begin(state));
     }
 
-    /// Notes which deletions the settings allow, given the current records. Near a limit, done records are deleted at once.
+    /// Marks the records that the settings allow to be deleted now. Near a limit, done records are deleted at once.
     fn follow_settings(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
@@ -175,7 +176,7 @@ impl Queue {
         }
     }
 
-    /// Notes an accepted request to a group, which may create the group and the topic.
+    /// Applies an accepted request to a group. The request may create the group and the topic.
     fn work(&mut self, step: CheckedEntry<'_>, topic: &str, op: &WorkOp, outcome: WorkOutcome) {
         if matches!(outcome, WorkOutcome::NeedsLanes | WorkOutcome::NoLane) {
             return;
@@ -246,7 +247,7 @@ impl Queue {
         }
     }
 
-    /// Returns a record or a dead letter that nobody needs.
+    /// Returns a record or a dead letter that should have been deleted, because no group needs it.
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
@@ -270,7 +271,7 @@ impl Queue {
 }
 
 impl GroupOracle {
-    /// Notes what an entry does to the queues, and checks the reference `state` after it.
+    /// Applies an entry to the model of the queues, and checks the reference `state` after that entry.
     pub(in crate::world::oracle) fn follow_queues(
         &mut self,
         world: &World,

@@ -147,7 +147,8 @@ impl Inner {
             {
                 continue;
             }
-            // Queues are checked separately, and no reader may see a note. But both kinds of records use up Lamport times.
+            // Keep the records of queues and the jobs' hidden records (notes) out of this model: queues are checked
+            // separately, and no reader may see a note. Both kinds still use up Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::concerns(&records[0])
                 || steps::concerns(&records[0])
@@ -186,7 +187,7 @@ impl Inner {
             .iter()
             .any(|record| record.extras().topic_op.is_some())
         {
-            // A lower `max_age` acts at once.
+            // Expire records now, because a lowered `max_age` takes effect at once.
             self.log.model.expire(world, at.index, clock_ms);
         }
     }
@@ -276,7 +277,7 @@ impl Inner {
 }
 
 impl Inner {
-    /// Checks that a stale file has not shortened the retention in the log.
+    /// Checks that a node's outdated `cluster.yaml` has not shortened the retention in the log.
     fn policy(&self, world: &World, who: &str, policy: wiber_protocol::upkeep::Policy) {
         world.count(Count::PolicyAgreed);
         let (max_age_ms, max_bytes) = (self.retention.max_age_ms, self.retention.max_bytes);

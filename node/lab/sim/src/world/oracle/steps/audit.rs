@@ -1,5 +1,5 @@
-//! Compares the account with the reference's groups after each entry. Whatever has happened to a job needs a cause in the log,
-//! and each cause must have its effect in time.
+//! Compares the oracle's model of jobs with the groups of the reference state after each entry. Every change of a job
+//! needs a cause in the log, and each cause must have its effect in time.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::{count::Count, settings::Sweeps, world::World};
 /// The values of all jobs are looked up once in this many batches.
 const BATCHES_PER_SEARCH: u64 = 16;
 
-/// Returns how many batches may pass until cards and joins have followed a deletion or the end of a parent.
+/// Returns how many batches the state may take to update its job cards and joins after a deletion or the end of a
+/// parent.
 fn slack(world: &World) -> u64 {
     if world.settings().steps == Some(Sweeps::Tiny) {
         200
@@ -131,7 +132,8 @@ impl StepOracle {
                         "a job with steps goes to a worker that does not know them",
                         job,
                     )?;
-                    // Members get their jobs at the end of the entry, but a pull may come before the parent's end.
+                    // An orphaned child must not start. The exception is a pull in the entry that ends the parent,
+                    // because the pull may come first. Members get their jobs only at the end of the entry.
                     let is_late =
                         self.is_orphan(job) && (holder.node.is_some() || job.orphan_since.is_some());
                     require(!is_late, "a child starts after the end of its parent", job)?;
@@ -203,7 +205,8 @@ impl StepOracle {
                     .iter()
                     .map(|child| self.jobs[*child].life)
             };
-            // Without a sweep, the parent wakes in the commit of its last child's end.
+            // The parent must wake in the same commit in which its last child ends. Allow a delay only if a sweep (a
+            // deletion over several entries) is involved.
             let has_sweep = world.settings().steps == Some(Sweeps::Tiny)
                 || lives().any(|life| matches!(life, Life::Gone));
             (
@@ -246,7 +249,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// A child that seemed open when its join became complete must have gone earlier in the same entry.
+    /// Checks the children that the model still had as open when their join completed. Each must have left its group
+    /// earlier in the same entry.
     fn check_completed_joins(&mut self) -> Result<(), String> {
         for join in &mut self.joins {
             let ends = join.ends.iter_mut().flatten().zip(&join.children);
@@ -262,7 +266,7 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks that values and signals stay while their job can run, and go with its record.
+    /// Checks that a job's step values and signals are kept while the job can run, and are deleted with its record.
     fn check_notes(&mut self, world: &World, state: &State) -> Result<(), String> {
         let topic = state.topics.get(NOTES_TOPIC);
         let is_stored = |offset: &u64| topic.and_then(|topic| topic.next_stored(*offset)) == Some(*offset);

@@ -29,7 +29,8 @@ impl Oracle {
 }
 
 impl StepOracle {
-    /// Checks that the first piece of a join is refused exactly if `keep_per_key` has no room for both parent and children.
+    /// Checks that the first piece of a join is refused if, and only if, the parent and its children together exceed
+    /// `keep_per_key`.
     pub(super) fn check_displacement(
         &self,
         world: &World,
@@ -60,7 +61,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks the time of a join that its parent has just passed for the first time, if all its children are done.
+    /// Checks that a join's end time is not later than the end of its last child. Applies when the parent has just
+    /// passed the join for the first time and all children are done.
     pub(super) fn check_join_time(&self, parent: &Job, name: &str, state: &State) -> Result<(), String> {
         let is_late = || {
             let join = &self.joins[*parent.joins.get(name)?];

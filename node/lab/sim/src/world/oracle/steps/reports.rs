@@ -1,4 +1,5 @@
-//! Checks what the clients have run and were told against the oracle's account. Also tells the clients which jobs are left.
+//! Checks what the clients ran and were told against the oracle's model of the jobs. Also tells the clients which jobs
+//! are left.
 
 use wiber_protocol::{
     job::{ChildJob, JobStatus},
@@ -120,7 +121,8 @@ impl StepOracle {
                         JobStatus::Lost => Count::JoinedLost,
                         _ => Count::JoinedCancelled,
                     });
-                    // A child's result is its data.
+                    // A done child's result must equal its data, because the simulated handlers return the data as the
+                    // result.
                     let has_result =
                         shown.result.as_ref() == (shown.state == JobStatus::Done).then_some(&child.body);
                     let is_excused = shown.result_missing.is_some()

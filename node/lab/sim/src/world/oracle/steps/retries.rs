@@ -15,16 +15,17 @@ use crate::{count::Count, world::World};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retry {
     OfDead,
-    /// The account does not know whether the last attempt has failed or timed out, so no join must open.
+    /// The job was waiting for its next attempt. The oracle does not know whether the last attempt failed or timed out,
+    /// so it requires no join to reopen.
     InBackoff,
-    /// The job has blamed a join that an earlier retry covers, or may cover.
+    /// The job's error names a join that an earlier retry has already reopened, or may have reopened.
     Continued {
         is_sure: bool,
     },
 }
 
 impl StepOracle {
-    /// Follows a stored result or error of the job `at`.
+    /// Applies a stored result or error of the job `at` to the model.
     pub(super) fn follow_note(&mut self, at: usize, note: &Record) {
         let job = &mut self.jobs[at];
         for (header, value) in &note.headers {
@@ -42,7 +43,8 @@ impl StepOracle {
         }
     }
 
-    /// Checks that a retry opens the join that the job's error names, and its last join if that has dead children, and no other.
+    /// Checks which joins a retry reopens: the join that the job's error names, and the job's last join if it has dead
+    /// children. No other join may reopen.
     pub(super) fn reopen_joins(
         &mut self,
         world: &World,
@@ -60,7 +62,8 @@ impl StepOracle {
             let (mut may, mut must) = (is_blamed, false);
             for (end, child) in join.ends.iter().flatten().zip(&join.children) {
                 let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
-                // A join that has ended a second time is later than the joins that were stored before that.
+                // A join that has been reopened before may reopen too: its second end can make it the job's latest
+                // join.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
                 must |= is_last && *end == Life::Dead && !child.is_purged;
             }

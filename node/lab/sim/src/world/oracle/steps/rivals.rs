@@ -1,7 +1,7 @@
-//! Checks the promises that concern two jobs of one queue: unique names, replacements, keys, priorities and limits.
+//! Checks the guarantees that concern two jobs of one queue: unique names, replacements, keys, priorities and limits.
 //!
-//! These promises are about running handlers, so the account has its own [`Lease`] for each. The workers of `--pairs` only pull,
-//! so each start has a place in the log, at which it is checked.
+//! These guarantees are about running handlers, so the oracle tracks a [`Lease`] for each handler. The workers of
+//! `--pairs` only pull, so each start of a job has a position in the log, at which it is checked.
 
 use wiber_protocol::{
     job::{FLOWS_FORMAT, Stepped},
@@ -21,7 +21,8 @@ use crate::{count::Count, world::World};
 #[derive(Default)]
 pub(super) struct Rules {
     settings: GroupPolicy,
-    /// Keys stay locked for a while after the order is turned off.
+    /// Whether the queue has ever had order by key. It matters because keys stay locked for a while after the order is
+    /// turned off.
     pub has_had_order: bool,
     /// The times of the starts since the rate was set.
     starts_ms: Vec<u64>,
@@ -133,7 +134,8 @@ impl StepOracle {
         );
     }
 
-    /// Follows a worker's request, which either `extends` its lease or ends it.
+    /// Applies a worker's request. The request extends the worker's lease if `extends` is true, and otherwise ends the
+    /// lease.
     fn answer(
         &mut self,
         world: &World,
@@ -161,7 +163,8 @@ impl StepOracle {
                 return require(!is_valid, "the receipt of a running job is refused", job);
             }
             _ if is_running => (true, None),
-            // With an order, the key may have passed to an older job.
+            // A late extension need not succeed if the queue has had order by key, because an older job may have taken
+            // the key.
             _ => (is_newer && !rules.has_had_order, Some(Count::LateExtension)),
         };
         if extends && is_renewed {
@@ -178,7 +181,8 @@ impl StepOracle {
         job.life == Life::Open && !self.may_have_gone(job)
     }
 
-    /// Returns whether a job is dead and holds its key. No simulated job is already dead when its queue gets that setting.
+    /// Returns whether a job is dead and blocks its key. No simulated job is already dead when its queue gets the
+    /// setting for that.
     fn parks(&self, job: &Job) -> bool {
         job.life == Life::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
     }
@@ -200,7 +204,8 @@ impl StepOracle {
                 self.is_surely_open(other) && other.offset.is_some(),
             );
             let in_order = settings.order == Order::Key && job.shares_key(other);
-            // A queue sorts a new job in at the end of its entry.
+            // A job that was stored in this entry is not ready yet, because the queue places new jobs only at the end
+            // of the entry.
             let is_ready = is_open && !other.has_started && other.changed_at < self.batches && !has_had_order;
             let faults = [
                 (

@@ -1,7 +1,8 @@
-//! Checks the records of tasks and the ends of waits against the account, and against what the workers saw.
+//! Checks the job details that clients read, and the results of their waits, against the oracle's model and against
+//! what the workers saw.
 //!
-//! A job can change during a request. So an answer must have all that happened before its request, and nothing that
-//! happened after it.
+//! A job can change during a request. So an answer must include everything that happened before the request began, and
+//! nothing that happened after the request ended.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +122,8 @@ impl Job {
     /// Returns the ends that the job had during a request.
     fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
         let before = self.ends.range(..=request.since).next_back();
-        // A wait that has not looked between the job's end and the deletion of its queue reports the deletion.
+        // Also allow `Cancelled` if the queue was deleted: a wait that did not check the job between its end and that
+        // deletion reports the deletion.
         let deletion = self
             .deleted_at
             .filter(|index| *index <= request.until)
@@ -226,8 +228,9 @@ impl Tasks {
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault));
         fault.or_else(|| {
-            // A released result can outlive the rest of its record. A cancelled job can lose its card to a limit
-            // while its handler still runs, and then gets an empty card when the handler stops.
+            // Two cases allow incomplete details. A result in the released form can outlive the job's other details.
+            // And a limit can delete a cancelled job's details while its handler still runs; the job then gets empty
+            // details when the handler stops.
             let has_empty_card = end == Some(JobStatus::Cancelled) && record.attempts.is_empty();
             let is_remnant = (record.serial.is_none() || has_empty_card) && job.may_have_gone(request);
             let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;

@@ -1,4 +1,4 @@
-//! Compares the figures of the tasks' queue with the answers that the log has accepted.
+//! Compares the statistics of the tasks' queue with the workers' answers that the log has accepted.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,8 @@ pub(super) struct Figures {
 }
 
 impl Figures {
-    /// An attempt of an `is_older` job may have begun before the figures did.
+    /// Counts an accepted answer. Failures of an `is_older` job are left out, because its attempt may have begun before
+    /// the statistics did.
     pub(super) fn note(&mut self, receipt: Receipt, verdict: &Verdict, is_older: bool, state: &State) {
         match verdict {
             Verdict::Ack if state.log_format() >= JOBS_FORMAT => _ = self.done.insert(receipt.offset),

@@ -38,7 +38,8 @@ impl Oracle {
     /// Notes that a client is about to send a request for the first time.
     pub fn requests(&self, world: &World, records: &[Record]) {
         let asked = &mut self.0.lock().requests.asked;
-        // The leader's copy of a delayed record is found by that record's id.
+        // Also register each delayed record under its own id, because the leader's later copy of it is looked up by
+        // that id.
         let delayed = records[1..]
             .chunks(1)
             .filter(|part| part[0].extras().delay.is_some());
@@ -56,7 +57,8 @@ impl Oracle {
         self.0.lock().reference.log_format()
     }
 
-    /// Notes the answer of the node `who` to a request. The next look at the cluster checks it.
+    /// Records the answer of the node `who` to a request. The answer is checked when the oracle next reads the nodes'
+    /// logs.
     pub fn answered(&self, who: &str, id: &str, lines: Vec<String>) {
         self.0
             .lock()
@@ -217,7 +219,7 @@ impl Inner {
         }
         let true_ms = (world.now_us() - self.requests.asked[&copy.id].asked_us) / 1_000;
         let (count, is_due) = match delay {
-            // The leader's clock may run slightly fast, and counts whole milliseconds.
+            // Allow a small margin, because the leader's clock may run slightly fast and counts whole milliseconds.
             Some(Delay::ForMs(ms)) => (
                 Count::DeliveredAfterDelay,
                 self.window.clock_ms >= accepted_ms + ms && true_ms + 2 >= ms,

@@ -1,7 +1,7 @@
-//! The fate of each job of one group, as the log implies it.
+//! Models the state of each job of one group, as the log implies it.
 //!
-//! The log does not show everything: when a lost worker is given up, or which of two deletions in one entry came first. So a
-//! job has a list of possible states, which usually has one item.
+//! The log does not show everything: for example, when a lost worker is given up, or which of two deletions in one
+//! entry came first. So a job has a list of possible states, which usually has one item.
 
 mod audit;
 mod deliveries;
@@ -30,7 +30,8 @@ pub(super) struct Jobs {
     /// The offset and the attempt of the current entry's deliveries.
     pub deliveries: Vec<(u64, u32)>,
     settings: GroupPolicy,
-    /// Keys stay locked for a while after the order is turned off.
+    /// Whether the group has ever had order by key. It matters because keys stay locked for a while after the order is
+    /// turned off.
     has_had_order: bool,
     all: BTreeMap<u64, Job>,
     /// The number of records that were deleted in the entry that created the group, and so may have been its jobs.
@@ -74,7 +75,8 @@ struct Job {
 struct Hold {
     token: u64,
     since_ms: u64,
-    /// Whether the holder has had the job for a whole timeout. Before log format 5, any of its jobs counts.
+    /// Whether the worker has had the job for a whole timeout. Before log format 5, this is true if any of the worker's
+    /// jobs is overdue.
     is_overdue: bool,
     /// Whether the group has had order by key ever since the delivery.
     is_in_order: bool,
@@ -164,8 +166,8 @@ impl Jobs {
         ));
     }
 
-    /// Returns whether the group had these counts after the entry `since` or a later one. A node's clock may be ahead of
-    /// the log, and then counts running jobs as retrying.
+    /// Returns whether the group had the counts `told` after the entry `since` or a later entry. A node whose clock is
+    /// ahead of the log may count running jobs as retrying, so this difference is tolerated.
     pub(super) fn had(&self, told: JobCounts, since: u64) -> bool {
         let merged = |counts: JobCounts| JobCounts {
             running: 0,
@@ -186,7 +188,8 @@ impl Jobs {
         self.all.get(&offset).map(|job| !job.is_open())
     }
 
-    /// Returns the time from which `keep_done` counts, if that is not the record's arrival. A dead job had an earlier end.
+    /// Returns when the job was acknowledged, from which time `keep_done` counts. Returns `None` if `keep_done` counts
+    /// from the record's arrival. That includes a job with a dead letter, which had ended earlier.
     pub(super) fn done_ms(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }

@@ -1,4 +1,4 @@
-//! Checks the limits of one group, and that its lanes take turns.
+//! Checks the limits of one group, and that its lanes are served round robin.
 //!
 //! The oracle does not always know a job's exact state, so each count is a range. Limits are checked against the lowest
 //! possible count. A job is expected to start only if even the highest possible count allows it.
@@ -90,7 +90,8 @@ impl Lanes {
         });
         let is_used_up = |rate: Option<Rate>, since: usize, of_lane: bool| {
             rate.is_some_and(|Rate { count, per_ms }| {
-                // A slice of an earlier rate is at most as long as the longest that the clients use.
+                // If uncertain cases count, widen the period by 20 ms: a time slice of an earlier rate may still apply,
+                // and no simulated rate has a longer slice.
                 let time_ms = if is_wary { per_ms + 20 } else { per_ms };
                 let starts = self.starts[if is_wary { 0 } else { since }..].iter().rev();
                 let recent = starts.take_while(|(ms, _)| ms + time_ms >= now_ms);
@@ -132,7 +133,7 @@ impl Lanes {
             .find_map(|(is_so, obstacle)| is_so.then_some(obstacle))
     }
 
-    /// Notes deliveries that were taken back within their entry.
+    /// Records `count` deliveries that the oracle never saw, because they were made and taken back within one entry.
     pub(super) fn note_unseen(&mut self, count: u64, now_ms: u64) {
         for _ in 0..count {
             self.starts.push((now_ms, Err(())));
@@ -140,7 +141,8 @@ impl Lanes {
         }
     }
 
-    /// Notes a delivery. If `in_turn` is set, returns any job that has waited for more than a round of this lane.
+    /// Records a delivery. If `in_turn` is set, also checks fairness: returns a job of another lane that has waited for
+    /// more than one round of this lane.
     pub(super) fn note_start(
         &mut self,
         group: &GroupPolicy,
@@ -164,7 +166,7 @@ impl Lanes {
         overdue.next()
     }
 
-    /// Forgets a job that no longer waits.
+    /// Keeps only the jobs for which `waits` returns true, and forgets the others.
     pub(super) fn keep_waiting(&mut self, waits: impl Fn(u64) -> bool) {
         self.passed_over.retain(|offset, _| waits(*offset));
     }

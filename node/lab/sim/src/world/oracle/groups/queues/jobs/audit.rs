@@ -9,8 +9,9 @@ use super::{super::Records, CheckedEntry, GONE, Job, Jobs, OPEN, States, is_stor
 use crate::count::Count;
 
 impl Jobs {
-    /// Notes how the jobs must end whose records the entry has purged or `lost`. A group notices a deletion by the cluster's
-    /// retention in a later entry, and before log format 4 only when the job is due.
+    /// Sets the expected end states of the jobs whose records the entry has purged or `lost`. A group notices a
+    /// deletion by the cluster's retention only in a later entry. Before log format 4, it notices a deletion only when
+    /// the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,
@@ -94,7 +95,8 @@ impl Jobs {
         }
     }
 
-    /// When the order is turned on, a retrying job may come to wait for its key: behind an older job, or behind a running one.
+    /// Lets retrying jobs wait for their key. Once order by key is turned on, such a job may be queued behind an older
+    /// or a running job with the same key.
     fn queue_retries(&mut self) {
         let is_behind = |offset: u64, key: &Option<String>| {
             let mut others = self
@@ -158,7 +160,7 @@ impl Jobs {
             &mut listed,
         );
         let listed: BTreeMap<_, _> = listed.iter().map(|job| (job.offset, job.state)).collect();
-        // Jobs that have ended are listed only as far as the group remembers them.
+        // A job that has ended may be missing from the list, because the group remembers only some ended jobs.
         let is_right = |(offset, job): &(&u64, &Job)| match listed.get(offset) {
             Some(state) if *state <= Dead || job.is_open() => job.states.contains(state),
             _ => !job.is_open(),

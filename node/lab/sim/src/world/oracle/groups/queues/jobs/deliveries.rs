@@ -54,7 +54,8 @@ impl Jobs {
                 is_overdue: false,
                 is_in_order: self.settings.order == Order::Key,
             });
-            // A job that has crashed two workers goes out of turn, and a silent member gets no redelivery.
+            // Do not check the lanes' round robin in two cases. A job that has crashed two workers is delivered out of
+            // order, and an unresponsive member gets no redelivery.
             let in_turn = attempt < 3 && !holder.is_silent();
             if let Some(other) = self
                 .lanes
@@ -109,7 +110,7 @@ impl Jobs {
             return Some("it has ended");
         };
         let is_overtaken = |(earlier, other): (&u64, &Job)| {
-            // An urgent job that has started before the order was turned on keeps its lead.
+            // A job of higher priority may stay ahead of an older job if it started before order by key was turned on.
             let keeps_lead = job.has_started && !other.has_started && job.priority > other.priority;
             other.key == job.key
                 && other.is_open()
@@ -152,7 +153,8 @@ impl Jobs {
             })
     }
 
-    /// Checks that no member is idle while a job may start, and notes the lanes that have waiting jobs but no running job.
+    /// Checks that no member is idle while a job may start. Also records the lanes that have waiting jobs but no
+    /// running job.
     pub(super) fn check_lanes(
         &mut self,
         CheckedEntry { world, state }: CheckedEntry<'_>,

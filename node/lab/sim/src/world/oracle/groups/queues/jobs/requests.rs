@@ -14,7 +14,7 @@ use super::{super::Records, CheckedEntry, GONE, Jobs};
 use crate::{count::Count, world::World};
 
 impl Jobs {
-    /// Notes a request with the `outcome` of the reference.
+    /// Applies a request to the model. `outcome` is the request's result in the reference state.
     pub(in super::super) fn apply(
         &mut self,
         step: CheckedEntry<'_>,
@@ -41,7 +41,7 @@ impl Jobs {
         }
     }
 
-    /// Notes a request whose outcome is not a count of jobs.
+    /// Applies a request whose outcome is not a count of jobs.
     fn note(&mut self, step: CheckedEntry<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
         match (action, outcome) {
             (WorkAction::Define { changes, .. }, _) => {
@@ -154,8 +154,8 @@ impl Jobs {
         }
     }
 
-    /// Like [`Self::cancel`] and [`Self::settle`], returns the minimum and the maximum number of jobs that the request
-    /// affects.
+    /// Applies a request to run jobs now. Like [`Self::cancel`] and [`Self::settle`], returns the minimum and the
+    /// maximum number of jobs that the request affects.
     fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
         if resumes {
             self.deferred_until_ms = 0;
