@@ -118,14 +118,14 @@ impl Cluster {
             .max()
     }
 
-    /// Returns the id of the cluster, once a member has named it.
+    /// Returns the id of the cluster, once a member has reported it.
     pub(crate) fn id(&self) -> Option<String> {
         let builder = self.inner.builder.lock();
         let mut members = builder.view().nodes.iter().filter(|node| node.takes_part());
         members.find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
     }
 
-    /// Returns a value from the status of each member that the gateway hears.
+    /// Maps the status of each live cluster member to a value.
     pub(crate) fn of_live_members<T>(&self, value: impl Fn(&NodeStatus) -> T) -> Vec<T> {
         let builder = self.inner.builder.lock();
         let members = (builder.view().nodes.iter()).filter(|node| node.live && node.takes_part());
@@ -178,7 +178,7 @@ impl Cluster {
         self.inner.builder.lock().is_live(node)
     }
 
-    /// Notes the nodes that `cluster.yaml` lists now.
+    /// Sets the nodes that `cluster.yaml` currently lists.
     pub(crate) fn set_listed(&self, nodes: Vec<NodeSpec>) {
         let mut builder = self.inner.builder.lock();
         builder.listed = nodes;
@@ -196,7 +196,8 @@ impl Cluster {
         self.inner.builder.lock().denial()
     }
 
-    /// Like [`Self::denial`], but only if no node accepts the gateway's login. A missing right leaves the other routes working.
+    /// Like [`Self::denial`], but only if no node accepts the gateway's login. A login that only lacks a permission is
+    /// no lockout, because the other routes still work.
     pub(crate) fn lockout(&self) -> Option<String> {
         let lacks_right = |text: &str| {
             text.split_once(": ")
@@ -215,7 +216,7 @@ impl Cluster {
         self.update(|builder| builder.refuse_start(node, reason));
     }
 
-    /// Notes that the node is not expected to run before a person starts it.
+    /// Marks the node as not expected to run until a user starts it.
     pub(crate) fn begin_idle(&self, node: usize) {
         self.update(|builder| builder.begin_idle(node));
     }
@@ -258,7 +259,7 @@ impl Cluster {
         self.update(|builder| builder.trace(node, batch));
     }
 
-    /// Lists the role events that are older than a node's buffered trace.
+    /// Adds a node's role changes that are older than its buffered trace to the list of cluster events.
     pub(crate) fn earlier_roles(&self, node: usize, events: &[TraceEvent]) {
         self.update(|builder| builder.earlier_roles(node, events));
     }

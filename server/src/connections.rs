@@ -58,7 +58,7 @@ pub(crate) struct Connections {
     budget: Arc<Budget>,
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
     last_id: AtomicU64,
-    /// The number of sockets that take no output at the moment.
+    /// The number of sockets that are currently blocked, because their send buffer is full.
     blocked: AtomicUsize,
     timed_out: AtomicU64,
     evicted: AtomicU64,
@@ -138,13 +138,15 @@ impl Connections {
         }
     }
 
-    /// Returns whether a client has lost its connection because others need its memory.
+    /// Closes connections whose clients do not read. Returns whether any was closed because other clients need its
+    /// memory.
     fn close_stalled(&self, now: Instant) -> bool {
         let mut blocked: Vec<_> = (self.open.lock().values())
             .filter_map(|open| Some((open.stall(now)?, open.clone())))
             .collect();
         blocked.sort_by_key(|(stall, _)| Reverse(stall.bytes));
-        // Closing a connection that holds much less than the others would not help.
+        // Evict only connections that hold more than half the average, because closing a smaller one would free too
+        // little memory.
         let worthwhile =
             blocked.iter().map(|(stall, _)| stall.bytes).sum::<usize>() / blocked.len().max(1) / 2;
         let (mut excess, mut has_evicted) = (self.budget.excess(), false);

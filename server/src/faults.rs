@@ -120,7 +120,8 @@ impl Faults {
 
     async fn heal_node(&self, node: &NodeView) -> Result<(), ServiceError> {
         let index = self.supervisor.index_of(&node.id)?;
-        // A node on another machine may only be out of reach.
+        // Skip a node that is down. But still try a node on another machine that accepts faults, because it may only be
+        // unreachable.
         if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::is_allowed(node)) {
             return Ok(());
         }

@@ -106,7 +106,8 @@ impl Feeds {
         name: Name,
         start: impl FnOnce() -> Option<(Arc<Feed>, Source)>,
     ) -> Option<Arc<Subscribed>> {
-        // Dropping a feed takes the lock, so this variable must outlive the guard.
+        // Declare `listed` before the guard, so that it is dropped after the guard. Dropping a feed takes the same
+        // lock.
         let listed;
         let mut open = self.open.lock();
         listed = open.get(&name).and_then(Weak::upgrade);

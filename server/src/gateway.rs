@@ -177,7 +177,8 @@ impl Gateway {
         let keyring = Arc::new(Keyring::new(launcher.data_root.clone()));
         let new_login_links = match keyring.load_or_create() {
             Ok(created) => reach.login_links(address, &created),
-            // This machine can use the gateway without tokens, for example with a read-only data root.
+            // Only warn, because clients on this machine need no token. Creating the tokens fails, for example, with a
+            // read-only data root.
             Err(error) if reach.public_url.is_none() => {
                 tracing::warn!("logins from other machines may fail: {error}");
                 None
@@ -323,7 +324,8 @@ impl Gateway {
         closing.cancel();
         tokio::join!(player.end(), goals.ended());
         let nodes = async {
-            // The nodes must first learn that the workers on sockets keep their jobs.
+            // Close the sockets before stopping the nodes, so that the nodes learn that the WebSocket workers keep
+            // their jobs.
             sockets.wait().await;
             supervisor.shutdown().await;
         };

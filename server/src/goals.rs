@@ -111,8 +111,8 @@ impl Goals {
                 node.id
             )));
         }
-        // Creating a topic would raise the log format, which would make a downgrade to an older release impossible. A new
-        // cluster raises its format by itself.
+        // Refuse scenes in log format 1: creating a topic would raise the format, and so prevent a downgrade to an
+        // older release. An empty cluster is exempt, because it raises its format by itself.
         let mut statuses = nodes.iter().filter_map(|node| node.live_status());
         if statuses.any(|status| status.record_count > 0 && status.log_format < Some(2)) {
             return Err(ServiceError::WrongState(

@@ -62,7 +62,8 @@ impl Checker {
             .remove(&node)
             .filter(|known| identity(&known.newest) == identity(status));
         let reports = known.as_ref().map_or(0, |known| known.reports);
-        // A node builds the first report of a stream in a separate task, so the second report can be older than the first.
+        // Do not compare the second report with the first. A node builds the first report of a stream in a separate
+        // task, so the second can be older.
         let before = known.as_ref().map(|known| &known.newest).filter(|_| reports > 1);
         let mut others = self.nodes.values().map(|other| &other.newest);
         let agreement = others.try_for_each(|other| progress::same_offsets(other, status));
@@ -112,7 +113,8 @@ impl Checker {
         ledger.record(Invariant::OneLeader, outcome, event.corrected_us / 1_000)
     }
 
-    /// Notes that the next report may come from another process, even with the same process id.
+    /// Records that the node's event stream has ended. Its next report may come from another process, even with the
+    /// same process id.
     pub(crate) fn disconnected(&mut self, node: usize) {
         self.nodes.entry(node).and_modify(|reporter| reporter.reports = 0);
     }

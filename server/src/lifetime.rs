@@ -69,7 +69,8 @@ impl Lifetime {
             "shutting down: stopping the nodes that a gateway started (send the signal again to exit at once)"
         );
         closing.cancel();
-        // A second SIGHUP does not count: a terminal that closes sends one, and its shell sends another.
+        // Do not treat SIGHUP as a second signal, because closing a terminal sends it twice: once from the terminal and
+        // once from its shell.
         tokio::select! {
             ended = running => ended?,
             _ = self.interrupt.recv() => code = ExitCode::FAILURE,

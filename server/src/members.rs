@@ -42,9 +42,9 @@ pub(crate) async fn change(
         let answer = tokio::select! {
             biased;
             answer = admin::fetch(&spec, admin::post("/members", body.clone()), CHANGE_TIMEOUT) => answer,
-            // A machine that has failed does not close the connection.
+            // Also watch for the node's end, because a failed machine does not close the connection.
             () = supervisor.ended(id) => return Err(unknown_result(id, "it no longer answers")),
-            // Dropping the request cancels it.
+            // Give up if the new node is unknown. Returning drops the request, which cancels the change.
             name = unknown_node(cluster, change) => return Err(ServiceError::UnknownNode(format!(
                 "{name} does not ask to join, and the cluster.yaml of this gateway does not name it. Is the name right? If \
                  so, start {name} first."
@@ -71,7 +71,7 @@ async fn unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a st
         return pending().await;
     };
     sleep(UNKNOWN_NODE_TIMEOUT).await;
-    // A node that copies the log is in the view, too.
+    // Keep waiting if the node is in the view. A new node appears there while it copies the log.
     if cluster.view().nodes.iter().any(|node| node.id == *name) {
         return pending().await;
     }

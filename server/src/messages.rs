@@ -66,7 +66,7 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// `connection` stands for the reads that belong to no single client.
+    /// Creates the handle. Reads that belong to no single client count towards the memory budget of `connection`.
     pub(crate) fn new(client: &Client, cluster: Cluster, connection: Arc<Connection>) -> Self {
         let client = client.metered(connection.clone());
         Self {
@@ -195,7 +195,7 @@ impl Messages {
         Ok(first_offset(&page, from))
     }
 
-    /// Returns the id of the cluster, once a node has named it.
+    /// Returns the id of the cluster, once a node has reported it.
     pub(crate) fn cluster_id(&self) -> Option<String> {
         let connected = self.feeds.tails.cluster();
         connected.map(|id| id.to_string()).or_else(|| self.cluster.id())

@@ -92,9 +92,10 @@ impl Moves {
     }
 }
 
-/// Returns the content and the nodes of a file that has changed. The nodes report an invalid file.
+/// Returns the content and the nodes of the configuration file, if it differs from `before`. An invalid file gives
+/// `None`, because the nodes already report it.
 fn read_changed(path: &Path, before: &[u8]) -> Option<(Vec<u8>, Vec<NodeSpec>)> {
-    // A pipe can be read only once.
+    // Read only regular files, because a pipe can be read only once.
     let content = path
         .is_file()
         .then(|| std::fs::read(path))?

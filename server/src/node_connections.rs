@@ -61,7 +61,8 @@ impl Shared {
     }
 }
 
-/// The lock for writing is held while the connection is opened. All readers that wait for it then go on together.
+/// The slot for a node's shared connection. Its write lock is held while the connection is opened, so all waiting
+/// callers then continue together.
 type SharedSlot = Arc<tokio::sync::RwLock<Shared>>;
 
 struct NodeConnections {

@@ -37,7 +37,7 @@ pub(super) fn of_clock(
     };
     let id = &after.id;
     let same_run = before.filter(|before| before.pid == after.pid);
-    // A fault is the cause of the other events, so it comes first.
+    // List an injected fault first, because it is the cause of the other events.
     let (was, is) = (
         same_run.and_then(|before| injected(&before.clock)),
         injected(&after.clock),
@@ -96,8 +96,8 @@ pub(super) fn of_clock(
     }
     let reported_before = same_run.into_iter().flat_map(|before| &before.clock.falsetickers);
     for one in reported_before {
-        // An unsynchronised node may not know which clocks are outvoted, so its silence does not mean that the clock
-        // agrees.
+        // Count a clock as correct again only if this node is synchronised. An unsynchronised node may not know which
+        // clocks disagree with the majority.
         let is_cleared = after.clock.state == ClockState::Synchronised
             && !reports(after, &one.id)
             && !reported_elsewhere(&one.id);

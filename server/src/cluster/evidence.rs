@@ -1,5 +1,5 @@
-//! Passes the nodes' unchanged reports to the invariant checks and to the history of their activity, and adds the
-//! findings to the view.
+//! Passes the nodes' raw reports to the invariant checks and to the activity history, and adds the findings to the
+//! view.
 
 use wiber_api::{activity::ActivityReport, invariants::InvariantsReport};
 use wiber_protocol::{event::TraceBatch, status::NodeStatus};

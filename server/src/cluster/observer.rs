@@ -1,4 +1,4 @@
-//! Lets `node/lab/lessons` record simulated nodes with the gateway's own view, checks and stories of elections.
+//! Lets `node/lab/lessons` record simulated nodes with the gateway's own view, invariant checks and election replays.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl Observer {
         self.cluster.record_action(node, &GatewayAction::Started { pid });
     }
 
-    /// Notes that a node's process has ended unexpectedly.
+    /// Records that a node's process has ended unexpectedly.
     pub fn ended(&self, node: usize, how: &str) {
         let (how, at_ms, expected) = (how.to_owned(), self.cluster.now_ms(), false);
         let action = GatewayAction::Ended {

@@ -40,7 +40,8 @@ struct TrackedNode {
     view: NodeView,
     reports: Reports,
     liveness: Liveness,
-    /// The node's status as the cluster events have reported it so far.
+    /// The node's status as of the last comparison for cluster events. The next events describe the changes since this
+    /// status.
     listed: Option<NodeStatus>,
     throttle: Throttle,
     /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
@@ -52,8 +53,8 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// `(process id, whether the node gave the reason itself, standing)`. Set once a cluster event has said why the node
-    /// takes no part in the cluster. If any of the three values changes, a new event is listed.
+    /// `(process id, whether the node gave the reason itself, standing)` at the time when a cluster event explained why
+    /// the node takes no part in the cluster. If any of the three values changes, a new event is listed.
     explained: Option<(u32, bool, Standing)>,
 }
 

@@ -1,7 +1,8 @@
-//! Limits the memory of everything that waits for the gateway's clients: records in the client library, and output.
+//! Limits the memory of all data that waits for the gateway's clients: records in the client library, and unsent
+//! output.
 //!
-//! Each client can always receive a few small records. Large records and pages are received only when the budget has room.
-//! While anything waits for room, clients that do not read lose their connection.
+//! Each client can always receive a few small records. Large records and pages are received only when enough of the
+//! budget is free. While any reservation waits for memory, clients that do not read lose their connection.
 
 use std::sync::{
     Arc,
@@ -17,8 +18,8 @@ pub(super) const MAX_BYTES: usize = 128 << 20;
 /// Above this total, no subscription reads far ahead of its client. The same limit applies to the records that are held back
 /// for reordering.
 const SCARCE_BYTES: usize = 24 << 20;
-/// While anything waits for room, clients are disconnected until the total is down to this value. The largest page then
-/// fits.
+/// While a reservation waits for memory, clients are disconnected until the total is down to this value. The largest
+/// page then fits.
 const RELIEVED_BYTES: usize = 2 * SCARCE_BYTES;
 /// Large pages must leave this much of the budget free for everything else.
 const SPARED_BYTES: usize = 8 << 20;
@@ -26,7 +27,7 @@ const SPARED_BYTES: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct Budget {
     total: AtomicUsize,
-    /// The parts of the total that are freed without any client reading.
+    /// This counter and the next two are the parts of `total` that are freed even if no client reads.
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
@@ -50,7 +51,7 @@ impl Drop for Reservation {
     }
 }
 
-/// Counts a wait for room until it is dropped.
+/// A guard that counts as one waiter for memory until it is dropped.
 struct WaitGuard<'a>(&'a AtomicUsize);
 
 impl Drop for WaitGuard<'_> {
@@ -117,7 +118,8 @@ impl Budget {
         }
     }
 
-    /// Waits for room and reserves it. `is_first` is true for the client's first reservation.
+    /// Waits until enough of the budget is free, and reserves it. `is_first` is true for the client's first
+    /// reservation.
     pub(super) async fn reserve(self: &Arc<Self>, need: Need, is_first: bool) -> Reservation {
         // A record exists twice for a moment: as received, and parsed or as output.
         let (queue, bytes, limit) = match need {

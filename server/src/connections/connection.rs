@@ -1,4 +1,4 @@
-//! One client's connection: what it is doing, what it holds of the budget, and whether its client reads.
+//! One client's connection: what it is doing, how much of the memory budget it uses, and whether its client reads.
 
 use std::{
     fmt,
@@ -23,7 +23,7 @@ use wiber_client::{Holding, Meter, Need, Room};
 
 use super::{Connections, Waiting};
 
-/// A connection receives no further record while this much waits for its client.
+/// A connection receives no further record while this many bytes wait for its client.
 const AHEAD_BYTES: usize = 2 << 20;
 /// Used instead of `AHEAD_BYTES` while memory is scarce.
 const SCARCE_AHEAD_BYTES: usize = 8 << 10;
@@ -53,21 +53,21 @@ pub(crate) struct Connection {
 }
 
 struct State {
-    /// The number of requests in progress. `places` is the number of places that the connection holds among the waiting
-    /// clients.
+    /// The number of requests in progress. `places` is the number of slots that the connection holds in the limit of
+    /// waiting clients.
     requests: usize,
     places: usize,
     /// When the connection was accepted, or its last request ended.
     idle_since: Instant,
-    /// Since when the socket has taken no output.
+    /// Since when writes to the socket have been blocked.
     blocked_since: Option<Instant>,
-    /// When the socket last took output after it had been full.
+    /// When the socket last accepted a write after it had been blocked.
     resumed_at: Option<Instant>,
     is_excused: bool,
     is_slow_reader: bool,
 }
 
-/// A client that takes no output.
+/// The state of a client that does not read its output.
 pub(super) struct Stall {
     pub bytes: usize,
     pub time: Duration,
@@ -117,13 +117,13 @@ impl Connection {
         self.closed.cancelled().await;
     }
 
-    /// Notes the start of a request.
+    /// Counts a request as in progress until the returned guard is dropped.
     pub(crate) fn serve(self: &Arc<Self>) -> RequestGuard {
         self.state.lock().requests += 1;
         RequestGuard(self.clone())
     }
 
-    /// Takes a place among the waiting clients, or returns the refusal.
+    /// Takes a slot in the limit of waiting clients, or returns an error if none is free.
     pub(crate) fn wait_for(self: &Arc<Self>, kind: Waiting) -> Result<Place, ServiceError> {
         let permits = self.all.places.take(kind)?;
         self.state.lock().places += 1;
@@ -133,7 +133,8 @@ impl Connection {
         })
     }
 
-    /// Waits for the turn to read a page of missed records. A client with many subscriptions has one place in the queue.
+    /// Waits for a permit to read a page of missed records. A client with many subscriptions has only one entry in the
+    /// queue for permits.
     pub(crate) async fn catch_up_turn(&self) -> impl Send {
         (
             self.catching_up.acquire().await,
@@ -152,7 +153,7 @@ impl Connection {
         self.state.lock().resumed_at
     }
 
-    /// Notes whether the client may have a reason not to read. Then the timeout for sending does not apply.
+    /// Sets whether the client may have a legitimate reason not to read. While it has, the send timeout does not apply.
     pub(crate) fn set_excused(&self, is_excused: bool) {
         self.state.lock().is_excused = is_excused;
     }
@@ -278,7 +279,7 @@ impl Drop for RequestGuard {
     }
 }
 
-/// A place among the waiting clients. Dropping it frees the place.
+/// A slot in the limit of waiting (long-lived) clients. Dropping it frees the slot.
 pub(crate) struct Place {
     connection: Arc<Connection>,
     _permits: [OwnedSemaphorePermit; 2],

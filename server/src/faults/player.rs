@@ -82,7 +82,8 @@ impl Player {
             heal(&self.faults, &scenario).await;
             return Err(error);
         }
-        // A partition is followed by a scenario without faults.
+        // The scenario that follows a partition has no faults of its own. In that case, send one message directly to
+        // each node that claims to lead.
         for node in self.faults.cluster.view().nodes {
             let leads = node
                 .live_status()
@@ -106,7 +107,7 @@ impl Player {
         let (faults, early) = (self.faults.clone(), CancellationToken::new());
         let over = timeout(length, early.clone().cancelled_owned());
         let task = tokio::spawn(async move {
-            // The timeout is the regular end.
+            // Ignore the result, because the timeout is the normal end of the scenario.
             let _ = over.await;
             let problems = heal(&faults, &scenario).await;
             let mut playback = playback.lock();

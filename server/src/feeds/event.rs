@@ -16,7 +16,7 @@ const RECORD_BYTES: usize = 768;
 
 pub(crate) enum Event {
     Record(Arc<Record>),
-    /// The table is complete.
+    /// A table subscription has delivered the current value of every key. Later records are live updates.
     Live,
     Notice(Box<Notice>),
 }

@@ -29,7 +29,7 @@ pub(super) enum Ending {
     ClusterReplaced,
     /// The topic began at offset 1 again.
     Restarted,
-    /// Each reader goes on with a subscription of its own.
+    /// The feed was given up, and each reader continues with a subscription of its own.
     Dissolved,
 }
 
@@ -75,7 +75,7 @@ impl Numbering {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
 
-    /// Returns whether the offsets of a node mean the same records as those of the feed.
+    /// Returns whether a node's offsets refer to the same records as the feed's offsets.
     pub(super) fn holds_at(&self, cluster: &str, origin: OriginLine) -> bool {
         *self.cluster == *cluster
             && !self.is_later_than(origin)
@@ -99,15 +99,16 @@ struct State {
     ending: Option<Ending>,
     /// How often a pattern has lost records before the feed got them.
     deletions: u32,
-    /// A record wakes only the readers of its key and those of all keys.
+    /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
+    /// key and the readers of all keys.
     sleepers: BTreeMap<SeatId, (Waker, Option<Arc<AtomicU64>>)>,
     last_seat: u64,
 }
 
-/// The hash of the reader's key, and a number.
+/// Identifies a reader of a feed: the hash of the reader's key, and a serial number.
 type SeatId = (u64, u64);
 
-/// Returns 0 only for the readers of all keys.
+/// Hashes a reader's key. Returns 0 only for `None`, which stands for a reader of all keys.
 fn hash_of(key: Option<&str>) -> u64 {
     key.map_or(0, |key| {
         let mut hasher = DefaultHasher::new();
@@ -170,8 +171,8 @@ impl Feed {
         }
     }
 
-    /// Notes that `node` delivers records from the position `next` on, and that the topic's offsets had not restarted as of
-    /// `log_index`.
+    /// Records that `node` delivers records from the position `next` on, and that the topic's offsets had not restarted
+    /// as of `log_index`.
     pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
         self.change(|state| {
             state.node = Some(node);
@@ -244,7 +245,7 @@ pub(super) enum Turn {
     Ended(Ending),
 }
 
-/// One reader's place in a feed.
+/// One reader's position and registration in a feed.
 pub(super) struct Seat {
     feed: Arc<Feed>,
     id: SeatId,

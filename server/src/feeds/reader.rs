@@ -57,7 +57,8 @@ enum Phase {
 }
 
 impl Reader {
-    /// Returns at once, even if no node answers. What the reader holds counts towards `connection`.
+    /// Creates the reader at once, even if no node answers. The reader's buffered records count towards the memory
+    /// budget of `connection`.
     pub(crate) fn new(
         feeds: Arc<Feeds>,
         connection: Arc<Connection>,
@@ -99,7 +100,8 @@ impl Reader {
         self.phase = Phase::Alone(alone);
     }
 
-    /// Notes the client's cluster. If the cluster has changed, ends the reader and returns false.
+    /// Remembers which cluster the client library is connected to. If the cluster has changed, ends the reader and
+    /// returns false.
     fn stays_in_cluster(&mut self) -> bool {
         let now = self.wanted.feeds.tails.cluster();
         if self.cluster.is_some() && self.cluster != now {
@@ -150,7 +152,8 @@ impl Reader {
         None
     }
 
-    /// Returns an event of the reader's own subscription, unless it only moves the reader on.
+    /// Handles an event of the reader's own subscription. Returns the event if the client must see it, or `None` if it
+    /// only changes the reader's state.
     fn pass(&mut self, event: Event, is_hidden: bool) -> Option<Event> {
         let Event::Notice(notice) = &event else {
             return Some(event);
@@ -158,7 +161,7 @@ impl Reader {
         match notice.event {
             SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => Some(event),
             _ if !self.stays_in_cluster() => None,
-            // The node has turned a time into an offset.
+            // The node has resolved the start time to an offset, so the reader can now join the topic's shared feed.
             SubscriptionEvent::Connected { next_offset, .. } if self.wanted.sharing == Sharing::Topic => {
                 self.phase = opening(&self.wanted, SubscribeStart::From(next_offset), false);
                 None
@@ -230,7 +233,8 @@ fn opening(wanted: &Wanted, start: SubscribeStart, is_retry: bool) -> Phase {
         }
         feeds.tails.end_of(&topic).await
     };
-    // Ask in a separate task, so that a reader that is not polled does not block the queue of questions.
+    // Request the topic's end in a separate task, so that a reader that is not polled does not block the requests of
+    // other readers.
     let asking = AbortOnDropHandle::new(tokio::spawn(asking));
     let answer = async {
         tokio::select! {

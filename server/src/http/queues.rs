@@ -82,7 +82,8 @@ async fn declare(
     check_topic(&name)?;
     let client = gateway.messages.running_client()?;
     let may_change = role == UserRole::Operate;
-    // The nodes see only the gateway's login, so a lower role must not send them a declaration at all.
+    // Send a declaration to the nodes only if the role may change queues. The nodes cannot check this, because they see
+    // only the gateway's login.
     let queue = if may_change {
         client.declare_queue(&name, changes).await?
     } else {
@@ -98,7 +99,7 @@ async fn declare(
     Ok((Extension(IsRoutine(!may_change)), Json(queue)))
 }
 
-/// The setting `keys` can name a key, which the role `look` may not see.
+/// Returns the queue as `role` may see it. The setting `keys` can name a key, which the role `look` may not see.
 fn shown(role: UserRole, mut queue: Queue) -> Queue {
     if role == UserRole::Look {
         wiber_protocol::text::hide(&mut queue.settings.keys);

@@ -1,6 +1,7 @@
-//! The route `GET /api/recording`: a stretch of the last ten minutes as a file.
+//! The route `GET /api/recording`, which returns a period of the last ten minutes as a recording file.
 //!
-//! A file holds only the view, the checks and the elections. The role `look` may see all three, so every role gets the same.
+//! A file holds only the cluster view, the invariant checks and the elections. The lowest role, `look`, may see all
+//! three, so every role gets the same file.
 
 use std::sync::Arc;
 
@@ -76,10 +77,10 @@ async fn save(
     Download::new(&connection, name, stream::iter(parts(saved.ok_or_else(missing)?)))
 }
 
-/// Returns the parts of a file. A slow client does not keep the ring's blocks in memory. If a block is dropped first, the
-/// download fails.
+/// Returns the parts of a recording file. Holds only weak references to the recorder's blocks, so that a slow client
+/// cannot keep them in memory. If a block is dropped before it is sent, the download fails.
 fn parts(Saved { head, mut blocks }: Saved) -> impl Iterator<Item = anyhow::Result<Vec<u8>>> {
-    // The newest block is not in the ring yet.
+    // Copy the newest block now, because the recorder's ring does not hold it yet, so a weak reference would not work.
     let newest = blocks.pop().map(|block| Ok(block.to_vec()));
     let older: Vec<_> = blocks.iter().map(Arc::downgrade).collect();
     let older = (older.into_iter()).map(|block| {

@@ -259,7 +259,7 @@ pub(super) async fn read_page(
         .running_client()?
         .read_page_detailed(read)
         .await?;
-    // A name that looks like a pattern can still be a topic. It is one if it has messages.
+    // Treat a name that looks like a pattern as a topic only if it has messages.
     if is_pattern && high_watermark == 0 {
         return Err(ApiError::invalid(
             "This path reads one topic, not a pattern: \

@@ -73,7 +73,7 @@ async fn publish(
     let client = messages.running_client()?;
     let _place = connection.wait_for(Waiting::JobResult)?;
     let id = query.id.unwrap_or_else(|| client.make_id());
-    // The job must not stay in memory during the wait.
+    // Publish in a block of its own, so that the job's body is freed before the wait for its result.
     let published = {
         let options = PublishOptions {
             key: query.key,

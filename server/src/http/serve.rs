@@ -109,7 +109,7 @@ pub(crate) async fn serve(
             router,
             closing: closing.clone(),
         };
-        // The box is freed when the connection becomes a WebSocket.
+        // Box the future, so that its memory is freed when the connection is upgraded to a WebSocket.
         let serving = match &tls {
             None => server.serve(socket).boxed(),
             Some(tls) => server.serve_tls(socket, tls.acceptor()).boxed(),
@@ -126,7 +126,7 @@ pub(crate) async fn serve(
                 if let Err(error) = ended {
                     tracing::debug!(%error, %peer, "connection closed with an error");
                 }
-                // A WebSocket goes on in another task.
+                // Keep waiting, because an upgraded WebSocket continues in another task.
                 std::future::pending::<()>().await;
             };
             tokio::select! {

@@ -1,4 +1,4 @@
-//! The routes with which people list the jobs of a group, run them now, and cancel them.
+//! The routes with which operators list the jobs of a group, run them now, and cancel them.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;

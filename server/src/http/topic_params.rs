@@ -72,7 +72,8 @@ impl FromParams for Purge {
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         let (before, key) = (params.number("before")?, params.checked("key", check_key)?);
-        // An unset variable in a script must not purge the whole topic.
+        // Refuse a parameter that is present but has no value, so that an unset variable in a script does not purge the
+        // whole topic.
         if params.has("before") != before.is_some() || params.has("key") != key.is_some() {
             return Err(ApiError::invalid(
                 "`before` and `key` must not be `null`: leave them out to purge without this condition.",

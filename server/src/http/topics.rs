@@ -61,7 +61,7 @@ pub(super) async fn find(gateway: &GatewayState, name: &str) -> Result<TopicDeta
     topic.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "There is no such topic.").code("no_topic"))
 }
 
-/// Makes a change once per `id`.
+/// Applies a change to a topic. A repeated request with the same `id` has no further effect.
 pub(super) async fn change(
     gateway: &GatewayState,
     topic: String,

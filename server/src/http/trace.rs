@@ -1,4 +1,4 @@
-//! The routes under `/api/trace`: the nodes' trace events, and what they tell about one message or one election.
+//! The routes under `/api/trace`: the nodes' trace events, the path of one message, and the steps of one election.
 
 mod message;
 

@@ -18,7 +18,8 @@ impl FromRequestParts<GatewayState> for TraceContext {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, Infallible> {
-        // Before log format 4, a message that is sent again in another span would be a conflict.
+        // Copy the trace headers only from log format 4 on. In older formats, a message that is retried with other
+        // trace headers would be an id conflict.
         let is_traced =
             request.headers.contains_key("traceparent") && gateway.cluster.log_format() >= Some(4);
         Ok(Self(is_traced.then(|| request.headers.clone())))

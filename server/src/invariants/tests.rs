@@ -1,4 +1,5 @@
-//! Each light turns red on a contradiction, and on nothing that a correct cluster can report.
+//! Tests that each invariant check fails on contradictory reports, and on no reports that a correct cluster can
+//! produce.
 
 use wiber_api::invariants::Invariant::{CommitNeverBack, EqualLogs, GaplessOffsets, OnMajority, OneLeader};
 use wiber_protocol::{
@@ -159,7 +160,7 @@ fn a_commit_needs_a_majority_of_disks() {
     check(std::slice::from_ref(&alone), &[OnMajority]);
     check(&[at(1, 9), unflushed(2), unflushed(3)], &[OnMajority]);
     check(&[at(1, 9), leads(at(2, 5), 2)], &[OnMajority]);
-    // A slow disk, old reports, and new voters.
+    // These are no violations: a slow disk, outdated reports, and new voters.
     check(&[unflushed(1), at(2, 9), at(3, 9)], &[]);
     check(&[at(1, 9), at(2, 5), at(3, 6)], &[]);
     check(

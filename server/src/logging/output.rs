@@ -55,7 +55,7 @@ pub(super) fn start() -> io::Result<(Writers, Output<Vec<u8>>)> {
         // The queue has just been emptied, so it has room for the report.
         report(dropped);
         for line in lines {
-            // A report of this error would go to the same closed output, and fail again.
+            // Ignore a write error, because logging it would go to the same closed output, and fail again.
             drop(io::stderr().write_all(&line));
         }
         Ok(())

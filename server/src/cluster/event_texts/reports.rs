@@ -90,8 +90,8 @@ pub(in crate::cluster) fn of_status(
     sentences
 }
 
-/// Writes the text of the cluster event for a node that takes no part in the cluster. Returns `None` if it does, or may
-/// do so soon.
+/// Writes the text of the cluster event for a node that takes no part in the cluster. Returns `None` if the node takes
+/// part, or may do so soon.
 pub(in crate::cluster) fn of_standing(status: &NodeStatus, members: &MemberList) -> Option<EventText> {
     if members.asks_to_join(status) {
         return None;

@@ -1,14 +1,15 @@
-//! Gives each step of an election its place in the list *What happened*.
+//! Orders the steps of elections in the dashboard's event list *What happened*.
 //!
-//! Events are listed by their times, but times alone can put an effect before its cause: the followers often notice a
-//! leader's end before the gateway does, and clocks can be wrong. The terms say what came first.
+//! Events are sorted by their times, but times alone can put an effect before its cause: the followers often notice a
+//! leader's failure before the gateway does, and clocks can be wrong. So Raft terms decide the order where the times
+//! contradict it.
 
 use std::collections::VecDeque;
 
 use wiber_api::view::MAX_CLUSTER_EVENTS;
 use wiber_protocol::ids::ClusterId;
 
-/// A step that is moved keeps this distance from its neighbour, so that further steps fit in between.
+/// When a step's sort key is adjusted, it keeps this distance from its neighbour, so that further steps fit in between.
 const GAP_US: i64 = 256;
 
 /// The steps of one term, in their order.
@@ -26,7 +27,7 @@ struct OrderedEvent {
     order_us: i64,
 }
 
-/// The places of the newest [`MAX_CLUSTER_EVENTS`] steps.
+/// The sort keys of the newest [`MAX_CLUSTER_EVENTS`] election steps.
 #[derive(Debug, Default)]
 pub(super) struct CausalOrder(VecDeque<OrderedEvent>);
 
@@ -56,7 +57,7 @@ impl CausalOrder {
         order_us
     }
 
-    /// Forgets all steps. Terms repeat after data folders were restored.
+    /// Forgets all steps. This is needed after data folders were restored, because terms then repeat.
     pub(super) fn forget(&mut self) {
         self.0.clear();
     }

@@ -1,9 +1,9 @@
-//! Chooses one report of each node, so that all of them can describe the same moment: a consistent cut (Chandy and
-//! Lamport, "Distributed Snapshots", 1985).
+//! Chooses one status report of each node, so that all of them can describe the same moment: a consistent cut (Chandy
+//! and Lamport, "Distributed Snapshots", 1985).
 //!
-//! A busy log grows by hundreds of entries between two reports, so the newest reports contradict each other. The nodes
-//! report on a common beat, and the gateway shows the leader's newest report for which every follower has one that
-//! [`fits`]. Reports are only chosen, never changed.
+//! A busy log grows by hundreds of entries between two reports, so the newest reports contradict each other. All nodes
+//! report at the same regular instants, and the gateway shows the leader's newest report for which every follower has a
+//! consistent report (see [`fits`]). Reports are only chosen, never changed.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -14,8 +14,8 @@ use wiber_protocol::status::{NodeStatus, Role};
 use super::{TrackedNode, ViewBuilder};
 use crate::cluster::pace::{self, Urgency};
 
-/// If no reports fit together for this long, the newest ones are shown. So a real contradiction is not hidden, and nodes
-/// that do not report on the common beat are still updated.
+/// If no consistent set of reports is found for this long, the newest reports are shown. So a real contradiction is not
+/// hidden, and nodes that report at other instants than the rest are still updated.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// Maximum number of reports that are kept for one node. At this limit, the newest reports are shown, as after `MAX_WAIT`.
 const MAX_REPORTS: usize = 64;
@@ -71,8 +71,8 @@ impl Reports {
     }
 }
 
-/// Returns whether both reports can be true at the same moment: neither node knows of something that the other has not
-/// done yet.
+/// Returns whether both reports can be true at the same moment: neither report shows an effect of something that the
+/// other node has not done yet.
 fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
     let peer = leader.peers.iter().find(|peer| peer.raft_id == other.raft_id);
     let Some(peer) = peer.filter(|_| other.term <= leader.term) else {
@@ -87,8 +87,8 @@ fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
             .is_none_or(|matched| matched <= other.flushed_index)
 }
 
-/// Returns the place of the report to show for each node. A node that takes no part shows its newest report. If nothing
-/// fits, the others keep their shown reports.
+/// Returns, for each node, the index of the report to show. A node that takes no part in the cluster shows its newest
+/// report. If no consistent set exists, the other nodes keep their current reports.
 fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
     let leads = |node: &TrackedNode| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
     let is_overdue = nodes.iter().any(|node| node.reports.is_overdue());

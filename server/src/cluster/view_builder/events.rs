@@ -17,8 +17,8 @@ use crate::cluster::{
     pace::Urgency,
 };
 
-/// A node that wakes up has no cluster time for a moment, and its late answers look like a slow network. Warnings and
-/// the loss of cluster time are then listed only if they outlast this time.
+/// The grace period after a frozen or silent node resumes. The node briefly has no cluster time, and its late answers
+/// look like a slow network. So warnings and the loss of cluster time are listed only if they outlast this period.
 const WAKING: Duration = Duration::from_secs(3);
 
 impl ViewBuilder {
@@ -41,7 +41,7 @@ impl ViewBuilder {
         text
     }
 
-    /// Lists the role events that are older than the node's buffered trace.
+    /// Adds a node's role changes that are older than its buffered trace to the list of cluster events.
     pub(crate) fn earlier_roles(&mut self, node: usize, events: &[TraceEvent]) {
         for event in events {
             if self.nodes[node].advance_trace(event) {

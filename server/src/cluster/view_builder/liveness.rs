@@ -9,15 +9,16 @@ use wiber_protocol::status::{NodeStatus, Role};
 use super::{TrackedNode, ViewBuilder, causal_order::TermPhase};
 use crate::cluster::pace::Urgency;
 
-/// Silence is counted in ticks of this length, so that a time in which the gateway did not run counts as one tick.
+/// A node's silence is counted in timer ticks of this length. So a period in which the gateway itself was suspended
+/// counts as only one tick.
 pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
 /// A node is silent after this many ticks without a status: at least 1.5 s. A node reports at least once a second.
 pub(super) const SILENT_TICKS: u32 = 7;
-/// When a later term begins, a leader counts as silent if its last status is this old. This is longer than the beat of
-/// the reports, and shorter than the silence that causes an election.
+/// When a later term begins, the old leader counts as silent if its last status is this old. This is longer than the
+/// interval between reports, and shorter than the silence that causes an election.
 const OUTDATED_LEADER: Duration = Duration::from_millis(180);
 
-/// When the gateway last heard a node.
+/// Tracks when the gateway last received a status from a node.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     /// The arrival of the last status. `None` while the event stream is closed.
@@ -65,7 +66,7 @@ impl TrackedNode {
 }
 
 impl ViewBuilder {
-    /// Notes that the process `pid` has sent a status.
+    /// Records that the process `pid` has sent a status.
     pub(super) fn note_answer(&mut self, node: usize, pid: u32, at_ms: i64, now: Instant) {
         let liveness = &mut self.nodes[node].liveness;
         (liveness.last, liveness.quiet_ticks) = (Some(now), 0);
@@ -85,7 +86,8 @@ impl ViewBuilder {
                 && view.process.is_running()
                 && !view.frozen
                 && let (Some(status), Some(since_ms)) = (&view.status, view.status_at_ms)
-                // A new node can stall while it creates its files on a busy disk.
+                // Do not report a node in term 0 as silent, because a new node can stall while it creates its files on
+                // a busy disk.
                 && status.term > 0
             {
                 liveness.silent_pid = Some(status.pid);

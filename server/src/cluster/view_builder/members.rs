@@ -148,7 +148,7 @@ impl ViewBuilder {
             }
         }
         discovered.sort_by(|a, b| a.id.cmp(&b.id));
-        // A process that is not a member could return old messages.
+        // Use only members to serve clients, because a process that is not a member could return outdated messages.
         let serving = self.shown().filter(|node| node.view.standing.takes_part());
         Topology {
             serving: serving.map(|node| node.view.spec()).collect(),

@@ -1,4 +1,4 @@
-//! Plays random lives of a feed against the list of all its records.
+//! Tests a feed with random sequences of operations, and compares what readers get with the list of all records.
 
 use std::{sync::atomic::AtomicBool, task::Wake};
 

@@ -40,7 +40,8 @@ impl Alone {
         let events = stream! {
             loop {
                 yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
-                    // `recreated` misses a new cluster as long as a node of the old one runs.
+                    // End the reader here, too, because `recreated` does not detect a new cluster while a node of the
+                    // old one still runs.
                     (_, Some(Restart::Cluster { .. })) => return,
                     (Detailed::Record(record), _) => Event::Record(Record::new(record, None)),
                     (Detailed::Live, _) => Event::Live,
@@ -77,7 +78,8 @@ impl Alone {
                 SubscriptionEvent::ConnectedAfter { node, logical_time } => {
                     *place = Some((node.as_str().into(), logical_time.saturating_add(1)));
                 }
-                // The pattern goes on. A new feed at this position would report the same deletion again.
+                // The pattern's subscription continues. Do not start a feed at this position, because it would report
+                // the same deletion again.
                 SubscriptionEvent::Skipped { from, to } if *from == Some(*to) => self.is_near_end = false,
                 SubscriptionEvent::Skipped { .. } => (*place, self.is_near_end) = (None, false),
                 SubscriptionEvent::Disconnected { .. } => *place = None,
@@ -88,7 +90,7 @@ impl Alone {
         Poll::Ready(event)
     }
 
-    /// Returns a seat in the pattern's feed, if the reader has caught up with it.
+    /// Joins the pattern's shared feed if the reader has caught up with it, and returns the joined reader.
     pub(super) fn seat(&self, wanted: &Wanted, cluster: Option<&str>) -> Option<Seated> {
         let is_pattern = matches!(wanted.sharing, Sharing::Keys | Sharing::Topics);
         let (node, position) = self.place.clone().filter(|_| is_pattern)?;

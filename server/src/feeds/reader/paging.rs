@@ -1,4 +1,4 @@
-//! Loads the records that a single reader holds, when the budget of the clients' connections has room for them.
+//! Loads records for a single reader, once the memory budget of the clients' connections has enough free.
 
 use std::{
     ops::Range,
@@ -46,7 +46,7 @@ fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behi
     }))
 }
 
-/// Waits for room for the reader's copy of a large record. The feed may drop the record meanwhile.
+/// Waits until the memory budget allows the reader's copy of a large record. The feed may drop the record meanwhile.
 pub(super) async fn admit(connection: Arc<Connection>, record: Weak<Record>, position: u64) -> Paged {
     let _room = when_reading(&connection, || connection.room(Need::Record)).await;
     record.upgrade().map_or(Paged::Obsolete, |record| {

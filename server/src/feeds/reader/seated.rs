@@ -30,8 +30,8 @@ const LAG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Seated {
     pub seat: Seat,
     subscribed: Arc<Subscribed>,
-    /// The task that loads the next page. A separate task is needed, because a reader that is not polled must not hold a
-    /// turn to read or a memory reservation.
+    /// The task that loads the next page. A separate task is needed, because a reader that is not polled must not hold
+    /// a read permit or a memory reservation.
     loading: Option<AbortOnDropHandle<Paged>>,
     page: Option<Box<Page>>,
     lag_told_at: Option<Instant>,

@@ -235,7 +235,8 @@ enum Added {
     },
 }
 
-/// Returns whether `role` must leave the delayed jobs of other users alone. In an older log format, a node may not know the option.
+/// Returns whether a user with `role` may replace only their own delayed jobs. Always false in older log formats, where
+/// a node may not know this option.
 pub(super) fn replaces_only_own(gateway: &GatewayState, role: UserRole) -> bool {
     role < UserRole::Operate && gateway.cluster.log_format() >= Some(FLOWS_FORMAT)
 }
@@ -249,7 +250,8 @@ async fn enqueue(
     JsonBody(Enqueue { jobs, messages, job }): JsonBody<Enqueue>,
 ) -> Result<Json<Added>, ApiError> {
     check_topic(&queue)?;
-    // The nodes see only the gateway's login, so they would create a queue for any role.
+    // Allow only operators to create a queue. The gateway must enforce this, because the nodes see only the gateway's
+    // login.
     let client = gateway
         .messages
         .running_client()?

@@ -1,4 +1,5 @@
-//! The routes that list, retry and cancel the jobs that a filter selects. A node works in short steps, and a request takes several.
+//! The routes that list, retry and cancel the jobs that a filter selects. A node processes the jobs in short steps, so
+//! one HTTP request makes several requests to a node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +31,7 @@ use crate::{
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
 
-/// A request that retries or cancels begins no further step after this time.
+/// The time budget of a request that retries or cancels jobs. After it, the request starts no further step at the node.
 const STEERING_TIME: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -200,7 +201,8 @@ impl<S: Send + Sync> FromRequest<S> for Selection {
         let (mut head, body) = request.into_parts();
         let QueryOf::<Self>(query) = QueryOf::from_request_parts(&mut head, state).await?;
         let JsonBody::<Self>(body) = JsonBody::from_request(Request::from_parts(head, body), state).await?;
-        // The arguments of a server function appear as both the query and the body.
+        // Accept identical filters in both places, because the arguments of a server function appear as both the query
+        // and the body.
         if query == Self::default() || query == body {
             Ok(body)
         } else if body == Self::default() {
@@ -232,7 +234,8 @@ async fn steer(
         || filter.name.is_some()
         || filter.state.is_some()
         || filter.since_ms.is_some();
-    // `until_ms` is a filter of its own, and can also limit `all`.
+    // Require either a filter or `all`, but not both. `until_ms` may stand alone as a filter, or be combined with
+    // `all`.
     if all == selects && (all || filter.until_ms.is_none()) {
         return Err(ApiError::invalid(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,

@@ -1,4 +1,5 @@
-//! The routes with which the page of a job acts. They take the job's serial, so that they never hit a newer job with its id.
+//! The routes behind the actions on a job's dashboard page. They take the job's serial number, so that they never
+//! affect a newer job with the same id.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;

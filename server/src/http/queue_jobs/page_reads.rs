@@ -169,7 +169,7 @@ impl JobLookup {
             let [data, result] = take_values(&mut whole(&job).await?)?;
             return if self.part.result { result } else { data }.ok_or_else(no_part);
         }
-        // Steps of different kinds can share a name.
+        // Also match the step's kind, because steps of different kinds can share a name.
         let (step, mut next) = (step.ok_or_else(no_part)?, Some(0));
         while let Some(from) = next {
             let page = job

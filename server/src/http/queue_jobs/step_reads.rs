@@ -1,5 +1,5 @@
-//! The routes that read the steps and the children of a job. A handler names its job by its receipt, because an id can be used
-//! again.
+//! The routes that read the steps and the children of a job. A running job handler identifies its job by the delivery
+//! receipt, because a job id can be reused.
 
 use std::sync::Arc;
 

@@ -96,7 +96,8 @@ impl FromRequestParts<GatewayState> for Handler {
         let group = group.as_deref().unwrap_or(QUEUE_GROUP);
         QueryOf::<NoParams>::from_request_parts(request, gateway).await?;
         let Ok(trace) = TraceContext::from_request_parts(request, gateway).await;
-        // The nodes see only the gateway's login, so they would create a queue for any role.
+        // Allow only operators to create a queue. The gateway must enforce this, because the nodes see only the
+        // gateway's login.
         let mut client = gateway
             .messages
             .running_client()?

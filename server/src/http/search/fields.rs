@@ -11,7 +11,7 @@ use crate::request::ApiError;
 const MAX_FIELDS: usize = 8;
 const MAX_DEPTH: usize = 8;
 
-/// What a search looks for, and shows.
+/// The JSON fields that a search filters by and returns as columns.
 #[derive(Default)]
 pub(super) struct Fields {
     columns: Vec<String>,
@@ -90,7 +90,7 @@ impl Fields {
     fn hold_for(&self, json: &str) -> bool {
         self.conditions.iter().all(|[path, sign, wanted]| {
             field(json, path).is_some_and(|found| {
-                // Whole numbers may be too long for a float.
+                // Compare as integers if possible, because long integers lose precision as floats.
                 let whole = || Some(found.parse::<i128>().ok()?.cmp(&wanted.parse().ok()?));
                 let order = whole()
                     .or_else(|| found.parse::<f64>().ok()?.partial_cmp(&wanted.parse().ok()?))

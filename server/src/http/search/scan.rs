@@ -30,7 +30,8 @@ const SEARCHING: Budget = Budget {
     bytes: 32 << 20,
     records_per_read: 4_096,
 };
-/// A page that follows a topic lists it every second, so this budget is smaller.
+/// The budget for listing without a search. It is smaller, because a dashboard page that follows a topic lists it every
+/// second.
 const LISTING: Budget = Budget {
     bytes: 4 << 20,
     records_per_read: 256,

@@ -59,7 +59,8 @@ pub(super) async fn follow(
         let message = match read(&gateway, topic, offset, role).await {
             Ok(Some(message)) => message,
             Err(error) if is_named || error.status() != StatusCode::FORBIDDEN => return Err(error),
-            // The gateway's user may read only some topics.
+            // Try the next message if this one is gone or forbidden. The gateway's login may be allowed to read only
+            // some topics.
             Ok(None) | Err(_) => continue,
         };
         let subject = Subject {
