@@ -26,7 +26,7 @@ use wiber_protocol::{config::FileSummary, ids::RaftId, membership::Membership, r
 pub(crate) use self::differences::Comparison;
 use self::rule::MemberConfig;
 
-/// A member whose last answer is older than this counts as silent.
+/// If a member's last report of its `cluster.yaml` is older than this, the member counts as not answering.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The summary of a `cluster.yaml` file, and the summary's checksum.
@@ -49,7 +49,7 @@ struct NewestAnswer {
     kept_more: bool,
 }
 
-/// This node's file, and what it knows of the other members' files.
+/// The summary of this node's `cluster.yaml`, and the summaries that the other members have reported of theirs.
 pub(crate) struct Agreement {
     own: Mutex<File>,
     heard: Mutex<BTreeMap<RaftId, NewestAnswer>>,

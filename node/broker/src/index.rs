@@ -83,7 +83,7 @@ pub(crate) struct Index {
     known_cut: Mutex<Option<cut_file::KnownCut>>,
     /// The largest snapshot whose spare copy stays in memory. A larger spare copy is written to a file.
     max_spare_bytes: usize,
-    /// Whether a reader has found both copies of the snapshot damaged.
+    /// Whether a reader has found both the snapshot and its spare copy damaged.
     is_cut_lost: AtomicBool,
     /// The repairs that are not reported yet, as `(file, where the intact data came from)`.
     repaired: Mutex<Vec<(PathBuf, &'static str)>>,

@@ -33,7 +33,7 @@ impl MemberConfig {
     }
 }
 
-/// The settings of a cluster.
+/// The retention and limits that the cluster uses, as decided from the voters' `cluster.yaml` files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Agreed {
     pub policy: Policy,

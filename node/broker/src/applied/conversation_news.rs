@@ -13,8 +13,8 @@ use wiber_protocol::{
     topic_op::TopicAction,
 };
 
-/// Maximum size of the kept news. Above this size, the oldest news is dropped, and readers that missed it are told about the
-/// loss.
+/// Maximum total size of the recent conversation changes (*news*) that are kept. Above this size, the oldest changes
+/// are dropped, and readers that missed them are told about the loss.
 const MAX_BYTES: usize = 8 << 20;
 /// The size limit of a page of news. The limit is checked only between log entries, so a page never splits an entry's
 /// news.
@@ -31,7 +31,7 @@ pub(crate) struct ConversationNews {
 struct RecentNews {
     news: VecDeque<(u64, News)>,
     bytes: usize,
-    /// All news after this log index is kept. `None` before the first entry.
+    /// Every conversation change after this log index is still kept. `None` before the first entry is applied.
     floor: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ impl ConversationNews {
         }
     }
 
-    /// Forgets all news, because a snapshot has replaced the entries up to `log_index`.
+    /// Forgets all recent conversation changes, because a snapshot has replaced the entries up to `log_index`.
     pub(crate) fn reset(&self, log_index: u64) {
         *self.kept.lock() = RecentNews {
             floor: Some(log_index),
@@ -124,7 +124,8 @@ impl ConversationNews {
         self.changed.send_replace(());
     }
 
-    /// Returns the news that follows the log index `after`. The node has applied at least the entry `applied`.
+    /// Returns a page of the conversation changes after the log index `after`. The node has applied at least the entry
+    /// `applied`.
     pub(crate) fn page(&self, after: u64, applied: u64) -> NewsPage {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);

@@ -23,7 +23,7 @@ struct RegisteredWaits {
     last_number: u64,
 }
 
-/// The waits of one connection.
+/// One connection's handle for waiting until jobs change. The connection can register many waits.
 pub(crate) struct Listener {
     signals: Arc<JobSignals>,
     number: u64,

@@ -37,7 +37,7 @@ impl NewsQueue {
         }
     }
 
-    /// Waits for the news of the next entry, and returns it with the entry's id.
+    /// Waits for the stream events of the next log entry, and returns them with the entry's id.
     pub(crate) async fn next(&self) -> (LogId, Vec<StreamEvent>) {
         loop {
             {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// needlessly.
 const MAX_PARTS: usize = 16;
 
-/// The names that a pattern is matched against.
+/// The kind of names that a reader's pattern is matched against.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// The conversations of a person. Keep this variant first: the first item of `Patterns::roots` then tells whether any

@@ -238,7 +238,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Commits one change. Fails unless it had an effect.
+    /// Commits one change of a group. Fails if the change had no effect.
     pub(crate) async fn change_group(
         &self,
         key: &Key,

@@ -31,7 +31,7 @@ const PAUSE_FACTOR: u32 = 100;
 /// `READ_TIME`.
 const MOST_READS: usize = 128;
 const READ_TIME: Duration = Duration::from_millis(20);
-/// Each round samples at most this many lanes of a group.
+/// Each periodic check of a group looks at no more than this many of the group's lanes.
 const SAMPLED_LANES: usize = 1_000;
 
 /// Counts the jobs that were lost before this node started. The first round of sampling would be too late for this

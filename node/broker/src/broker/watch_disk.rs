@@ -12,7 +12,7 @@ use crate::upkeep::disk_space::{
 };
 
 const STARTING_PAUSE: Duration = Duration::from_millis(250);
-/// The warning is logged again after this time.
+/// While the disk keeps filling up, the warning is logged again at this interval.
 const LOG_PAUSE: Duration = Duration::from_mins(10);
 
 impl Broker {

@@ -36,7 +36,7 @@ const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
 /// waits for memory disconnects stalled clients. Otherwise, the read just waits for other reads to release their
 /// reservations.
 const READS_BYTES: usize = 32 << 20;
-/// While another client waits for memory, a client that has not taken its output for this long is disconnected.
+/// While another client waits for memory, a client that has not read its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A client connection that holds unsent output in memory.
@@ -48,7 +48,7 @@ pub trait Holder: Send + Sync {
     fn disconnect(&self, counters: &Counters);
 }
 
-/// The budget of one node.
+/// One node's memory budget for the output that waits to be sent to clients.
 pub struct OutputBudget {
     /// The node's counters. [`Counters::output_bytes`] holds the total size of the waiting output.
     pub counters: Arc<Counters>,

@@ -39,9 +39,9 @@ pub(super) const TRUSTED: u64 = 1 << 52;
 pub(super) const MAX_LEAP: u64 = 1 << 40;
 /// A peer's value above this limit is always rejected, so that some values remain for this node's own events.
 const MAX_FOLLOWED: u64 = 1 << 62;
-/// The pause before a failed write of the ceiling is tried again.
+/// The pause before the clock retries a failed write of its ceiling (the highest value that is reserved on disk).
 const RETRY: Duration = Duration::from_secs(1);
-/// The longest time that a caller blocks its thread while it waits for the next ceiling to be written.
+/// The longest time that a caller blocks its thread while the clock reserves more values on disk.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// The logical clock of one node. Its values rise and never repeat, unless it [fails](Self::failed) or [is late](Self::is_late).
@@ -70,7 +70,7 @@ struct Shared {
     /// Whether the clock has used up its reserved values, and the write that reserves more hangs. See
     /// [`Lamport::is_late`].
     is_late: AtomicBool,
-    /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
+    /// Whether disk space is reserved for the next write of the ceiling file. Locked while that file is written.
     has_reserved_space: Mutex<bool>,
     /// Whether a flipped bit was corrected at startup, and [`Lamport::scrub`] has yet to report that.
     was_damaged: AtomicBool,

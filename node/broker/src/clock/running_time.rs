@@ -22,9 +22,9 @@ pub(crate) struct RunningTime(Mutex<LastBeat>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LastBeat {
-    /// The time of the last beat, by the monotonic clock.
+    /// When [`RunningTime::beat`] was last called, by the monotonic clock.
     at_us: u64,
-    /// The running time at the last beat.
+    /// How long the process had been running when [`RunningTime::beat`] was last called.
     ran_us: u64,
 }
 

@@ -41,13 +41,14 @@ pub(super) struct DeadlineExtender {
     pub longest: Duration,
 }
 
-/// What the task remembers from one check to the next.
+/// What the task that extends deadlines remembers from one check to the next.
 #[derive(Default)]
 struct LastCheck {
-    /// For each delivery, when it was first seen and last extended.
+    /// For each delivery number: `(when the delivery was first seen, when its deadline was last extended)`.
     jobs: BTreeMap<u64, (Instant, Instant)>,
     ack_timeout: Option<Duration>,
-    /// Set while this task has stopped deliveries to the member: `(time of the drain, parameters for joining again)`.
+    /// Set while this task has stopped deliveries to the member: `(when they were stopped, parameters for joining
+    /// again)`.
     drained: Option<(Instant, Joiner)>,
 }
 

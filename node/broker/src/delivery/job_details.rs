@@ -36,13 +36,13 @@ const NO_ROOM: &str = "the topic of the queue's results had no room for it";
 const UNRECORDED: &str = "the job is older than log format 5, and its result has gone or was never stored";
 const GONE: &str = "the result has expired, or was deleted";
 
-/// How much of a job to show.
+/// How much detail about a job a response includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DetailLevel {
     Whole,
     /// Only the first `PREVIEW_CHARS` characters of each text, for a list of jobs.
     Listed,
-    /// Only how the job has ended.
+    /// Only the job's outcome: how it has ended.
     End,
 }
 

@@ -12,7 +12,7 @@ use crate::{
 
 /// Maximum number of records of one read.
 pub(super) const PAGE_RECORDS: usize = 1_024;
-/// After a failed read, this many records are tried one by one.
+/// After a read of several records has failed, up to this many of them are read again one by one.
 const SINGLE_READS: usize = 64;
 
 /// The result of loading one record: `Ok(None)` if the record was deleted, or an error if this node cannot read it.

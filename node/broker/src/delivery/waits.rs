@@ -67,7 +67,7 @@ pub(crate) struct Wait {
     signal: Option<Signal>,
 }
 
-/// The result of checking one wait against this node's state.
+/// The result of checking, in this node's state, whether the job that a client waits for has ended.
 enum WaitCheck {
     /// The wait is over. Holds the ended job, or `None` if the job is unknown.
     End(Option<Box<JobView>>),

@@ -35,7 +35,7 @@ fn patience(replica: &Replica) -> Duration {
 #[derive(Clone, Copy)]
 struct WatchedNode {
     since: Instant,
-    /// `(commit index that the node has yet to reach, time since which the node has been behind that index)`.
+    /// `(commit index that the node has yet to reach, time since which the node has lagged behind that index)`.
     lag: (Option<u64>, Instant),
 }
 

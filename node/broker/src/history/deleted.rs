@@ -25,7 +25,7 @@ pub(super) const MARKS_PER_TERM: u8 = 16;
 /// enough for 256 terms.
 const MAX_MARKS: usize = 4_096;
 
-/// The version of the file.
+/// The format version of the file that stores the marks of deleted entries.
 const VERSION: u32 = 1;
 
 /// The marks of deleted entries, and the file that holds them.
@@ -88,7 +88,7 @@ impl DeletedEntries {
     }
 }
 
-/// The marks of the deleted entries before `end_index`.
+/// The marks (term, checksum and running hash) of the deleted log entries before `end_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Marks {
     /// The marks, sorted by index. From the first mark on, the list includes the first entry of every Raft term.

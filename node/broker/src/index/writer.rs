@@ -23,7 +23,7 @@ const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct IndexWriter {
     pub state: Arc<RwLock<State>>,
     pub index: Arc<Index>,
-    /// Notified when the state has a new job.
+    /// Notified when the state has queued a new write for the index writer.
     pub work: Arc<Notify>,
     /// Notified when a job is done or the disk is full, so that the node checks whether it may apply more log entries.
     pub done: Arc<Notify>,

@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 const FIRST_LINE: &str = "NATS/1.0";
 
-/// Headers to add to a block.
+/// The `(key, value)` pairs to add to a NATS header block.
 pub type AddedHeaders<'a> = &'a [(&'a str, &'a dyn Display)];
 
 /// Returns the `(key, value)` pairs of a header block. Skips lines that are not of the form `Key: value`.

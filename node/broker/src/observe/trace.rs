@@ -57,7 +57,8 @@ struct Inner {
     permits: Permits,
     /// The log indexes of the newest *followed* entries, in ascending order. Every step of these entries is traced.
     followed: Mutex<VecDeque<u64>>,
-    /// When the last append or heartbeat arrived, by the monotonic clock. `u64::MAX` before the first one.
+    /// When the last append or heartbeat from a leader arrived, by the monotonic clock. `u64::MAX` before the first one
+    /// arrives.
     leader_heard_us: AtomicU64,
     ring: Mutex<VecDeque<Arc<TraceEvent>>>,
     earlier_roles: Mutex<VecDeque<Arc<TraceEvent>>>,
@@ -204,7 +205,7 @@ impl Trace {
             earlier.push_back(oldest);
         }
         ring.push_back(Arc::clone(&event));
-        // Sending fails only if there are no subscribers.
+        // Ignore the result, because sending fails only if there are no subscribers.
         let _ = self.0.live.send(event);
     }
 }

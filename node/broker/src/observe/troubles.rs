@@ -19,7 +19,7 @@ use super::progress::{GroupSample, RatesAndTimers, open};
 
 /// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
-/// The row of lost jobs in [`PROBLEMS`].
+/// The index of the problem "lost jobs" in [`PROBLEMS`].
 const LOST: usize = Harm::Lost as usize;
 
 /// The groups with one kind of trouble.

@@ -138,7 +138,7 @@ impl Faults {
     async fn wait(&self, peer: Peer, due: impl Fn(&LinkFaults) -> Option<Instant>) {
         let mut changes = self.injected.subscribe();
         loop {
-            // `changed` cannot fail, because `self` contains the sender.
+            // Waiting on `changed` cannot fail, because `self` owns the channel's sender.
             match due(&self.link(peer)) {
                 Some(due) if due <= Instant::now() => return,
                 Some(due) => _ = timeout_at(due, changes.changed()).await,

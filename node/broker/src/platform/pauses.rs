@@ -66,7 +66,7 @@ pub async fn share_thread() {
 /// function spawns a separate task that only yields, and waits for that task to finish.
 pub(crate) async fn yield_thread() {
     if BEGAN.get().is_some() {
-        // The spawned task fails only when the runtime shuts down.
+        // Ignore the result, because the spawned task fails only when the runtime shuts down.
         drop(tokio::spawn(tokio::task::yield_now()).await);
     } else {
         tokio::task::yield_now().await;

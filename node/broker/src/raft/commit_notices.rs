@@ -21,9 +21,9 @@ const LONGEST_STREAK: u32 = 1_024;
 
 /// The recent history of one follower's commit notices.
 pub(super) struct CommitNotices {
-    /// The time of the first notice after the last append.
+    /// When the first commit notice after the last append was created.
     first_at: Option<Instant>,
-    /// How many notices in a row were followed by an append within [`MAX_WAIT`].
+    /// How many commit notices in a row were followed by an append within [`MAX_WAIT`].
     streak: u32,
     needed_streak: u32,
 }

@@ -438,7 +438,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 pub(super) fn done() -> (Done, oneshot::Receiver<io::Result<()>>) {
     let (sender, receiver) = oneshot::channel();
-    // The send may fail while the engine stops. Then nobody needs the result.
+    // Ignore a failed send. It happens only while the engine stops, and then nobody needs the result.
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 

@@ -28,7 +28,7 @@ pub(super) struct RecentResults {
     weight: usize,
 }
 
-/// Estimates the memory of a result. The unit is the size of one grant.
+/// Estimates the memory that a request's result takes, in multiples of the size of one `Grant`.
 fn weight(grants: &[Grant]) -> usize {
     grants.len() + 8
 }

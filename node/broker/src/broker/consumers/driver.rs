@@ -54,13 +54,14 @@ type Records = BTreeMap<u64, Option<Record>>;
 
 /// The plan for a consumer's next round of deliveries, computed from this node's copy of the state.
 struct DeliveryRound {
-    /// The total demand of the pulls that had arrived when the plan was made.
+    /// The total demand of the client pulls that had arrived when this round was planned.
     wants: PullDemand,
     forecast: DeliveryForecast,
     revision: u64,
     /// The messages that this node expects to be granted if it requests the planned messages.
     grants: Vec<Grant>,
-    /// `(nodes whose turn comes before this node's, all nodes that want messages)`.
+    /// This node's place in the rotation of nodes that request messages: `(number of nodes ahead of this node, number
+    /// of nodes that want messages)`.
     turns: (usize, usize),
     /// The consumer's creation time. Set only if its replay policy is `original`.
     replays_until_us: Option<i64>,
@@ -101,8 +102,8 @@ struct Driver<'a> {
     /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
     /// offset is valid only for that revision.
     searched: (u64, u64),
-    /// The value of [`PullDemand::added_patient`] at the last search, if the search found nothing. An unchanged value means
-    /// that no further pull has begun to wait.
+    /// How many waiting pulls had arrived ([`PullDemand::added_patient`]) at the last search for messages, if that
+    /// search found nothing. An unchanged count means that no further pull has begun to wait.
     idle_for: Option<u64>,
 }
 
@@ -242,7 +243,7 @@ impl Driver<'_> {
         self.send(granted, Records::new()).await
     }
 
-    /// Waits for `event`, for a new pull, or for the late result of a request.
+    /// Waits for `event`, for a client's new pull, or for the late result of this task's delivery request.
     async fn wait(&mut self, event: impl Future<Output = ()>) -> Result<(), DeliveryError> {
         tokio::select! {
             biased;

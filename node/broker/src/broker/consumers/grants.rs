@@ -79,8 +79,8 @@ pub(super) struct Grants<'a> {
     /// when this node applies the request.
     fetched: Option<u64>,
     must_catch_up: bool,
-    /// The grants to give back or to acknowledge. The list stays short, because no new request is made until it is
-    /// empty.
+    /// The granted messages that this node must still give back or acknowledge. The list stays short, because no new
+    /// delivery request is made until it is empty.
     unsent: Vec<(u64, Ack)>,
 }
 
@@ -292,7 +292,8 @@ impl NatsConsumer {
 }
 
 impl Replica {
-    /// Returns the offset and the attempt of each grant of a request, if the leader knows them.
+    /// Asks the leader which messages it granted to the delivery request `receiver`. Returns `(offset, attempt)` for
+    /// each, or `None` if the leader does not know.
     async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
         let Leader::Other { id, member, .. } = self.followed() else {
             return None;

@@ -76,7 +76,7 @@ pub trait Receivers: Any + Send + Sync {
     fn end(&self, reason: PullEndReason);
 }
 
-/// Why pulls end.
+/// The reason why the broker ends a consumer's waiting pull requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PullEndReason {
     /// This node cannot deliver now. No-wait pulls end, and the other pulls keep waiting.

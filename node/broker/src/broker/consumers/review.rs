@@ -14,8 +14,8 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The pause after a review is this duration times the number of consumers that have a running task. A review visits
-/// each of those consumers, so a more expensive review runs less often.
+/// The pause after one pass over the consumers' tasks is this duration times the number of running tasks. So a more
+/// expensive pass runs less often.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// A guard that clears the broker's port and consumers on drop. They hold references to the [`Broker`], and that cycle

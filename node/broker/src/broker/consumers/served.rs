@@ -43,7 +43,7 @@ pub struct NatsConsumer {
 
 /// The part of a consumer's state that is not replicated, and exists only on this node.
 pub(super) struct LocalState {
-    /// The state of a local consumer.
+    /// The consumer's state, if the consumer is local: kept only in this node's memory and not replicated.
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),

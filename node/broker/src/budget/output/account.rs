@@ -47,7 +47,7 @@ struct AccountUsage {
     reads: usize,
     /// Whether the node is writing to the client, so that any delay is the client's fault.
     is_writing: bool,
-    /// When the client last took its output, or when the account was last empty.
+    /// When the client last read its output, or when no output was last waiting for it.
     since: Instant,
     reads_small_pages: bool,
     /// Whether the budget has disconnected the client. The account has then released its bytes, and ignores all charges.

@@ -211,7 +211,7 @@ struct Compared {
 
 struct Answer {
     committed: Option<LogId>,
-    /// The entries that could be compared.
+    /// The log entries for which both nodes' fingerprints were available, so that they could be compared.
     compared: Vec<Compared>,
     /// Whether the comparison also vouches for all earlier entries. It does if both nodes' running hashes start at the
     /// same entry.

@@ -33,7 +33,7 @@ pub(super) struct HangDetector {
     flushed_at: Duration,
     /// The last time at which the log was not waiting for a flush.
     idle_at: Duration,
-    /// When the unanswered probe began.
+    /// When the probe (an extra flush that tests the disk) began, if one is still running.
     probed_at: Option<Duration>,
     /// The disk calls that have not returned yet, each with the time at which it was first seen.
     calls: BTreeMap<u64, Duration>,

@@ -55,7 +55,7 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
         match replica.followed() {
             Leader::Own { .. } => last = None,
             Leader::Other { id, member, term } => last = Some(LastLeader { id, member, term }),
-            // Keep watching the last known leader until there is a new one.
+            // No leader is known now, so keep watching the last known leader until there is a new one.
             Leader::Unknown => {}
         }
         let Some(leader) = &last else {

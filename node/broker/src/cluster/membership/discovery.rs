@@ -64,7 +64,7 @@ pub(crate) struct Discovery {
 pub(crate) enum JoinAnswer {
     Accepted(FormedCluster),
     Refused(String),
-    /// No leader has answered.
+    /// No leader has answered the request to join.
     None,
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct CurrentJoin(Arc<Mutex<Option<JoinInProgress>>>);
 struct JoinInProgress {
     id: RaftId,
     name: String,
-    /// Nodes that asked to join while another node was joining. Only the first request of each is logged.
+    /// Nodes that asked to join while another node was joining. Kept so that only each node's first request is logged.
     waiting: BTreeSet<RaftId>,
 }
 

@@ -35,7 +35,7 @@ impl OtherClusters {
     pub(crate) async fn run(self) {
         let mut links = Vec::new();
         loop {
-            // Keep the links between rounds, so that their connections stay open.
+            // Keep the links from one check to the next, so that their connections stay open.
             links = self.look(links).await;
             tokio::time::sleep(PAUSE).await;
         }

@@ -101,7 +101,7 @@ pub(crate) fn next_step(
         // it must still be removed here.
         Change::Replace { id, with } if is_voter(with) && is_begun => remove(id, true, now),
         Change::Replace { id, with } if is_voter(with) => match remove(id, false, now) {
-            // The request was repeated after the change was complete.
+            // The member to remove is a former member, so the request repeats a change that is already complete.
             Err(Refusal::NoSuchMember(_)) if now.known.contains(id) => Ok(MembershipAction::Done),
             Err(Refusal::NoSuchMember(reason)) => Err(Refusal::NoSuchMember(reason)),
             _ => Err(Refusal::AlreadyMember(format!(

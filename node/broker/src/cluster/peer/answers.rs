@@ -1,4 +1,4 @@
-//! The queue of the answers to another node.
+//! Queues this node's answers to the requests of another node.
 
 use tokio::sync::mpsc;
 use wiber_protocol::{

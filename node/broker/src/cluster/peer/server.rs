@@ -41,7 +41,7 @@ const QUEUED_ANSWERS: usize = 1_024;
 /// not count.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// What the server needs from the node.
+/// The parts of the node that are needed to serve other nodes' connections.
 pub(crate) struct Server {
     pub local: Arc<LocalNode>,
     pub names: Arc<Names>,

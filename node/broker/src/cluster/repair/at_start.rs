@@ -99,7 +99,7 @@ impl StartupRepair<'_> {
 struct PeerLogGrowth {
     /// The node with the longest log in the previous round, and its last entry.
     longest: Option<(String, LogId)>,
-    /// The number of further rounds in which the other nodes count as working.
+    /// For how many more rounds of requests this node assumes that the other nodes have a leader.
     rounds_left: u32,
 }
 

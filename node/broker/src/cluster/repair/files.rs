@@ -19,7 +19,7 @@ const SMALL_FILES_PERIOD: Duration = Duration::from_mins(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MEMORY: &str = "this node's memory";
 
-/// The files that are checked in one step.
+/// A file or group of files that the scrubber checks in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     /// The small files. They store the vote, the log's start, the commit position, the node's identity and the upper

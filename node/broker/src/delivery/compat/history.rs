@@ -11,7 +11,8 @@ use super::{ids::MemberId, unsent::Unsent};
 /// The member that held a record last, and why that delivery failed.
 type Failure = (MemberId, DeliveryFailure);
 
-/// The history of a group in one term. It passes from each coordinator of the group to the next one.
+/// The events and failed deliveries of a group during one leader's term. Each coordinator of the group hands them to
+/// the next one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     /// When the current coordinator started, counted from the start of the history.

@@ -79,7 +79,7 @@ impl Proposer {
             records.push(self.op(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // Commit even if `offsets` is empty, because the commit proves that this node is still the leader.
+            // Commit even if `offsets` is empty, because a successful commit proves that this node is still the leader.
             let offsets = plan.ranges();
             records.push(self.op(GroupAction::Deliver { offsets }));
         }

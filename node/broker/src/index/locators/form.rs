@@ -31,7 +31,7 @@ const BLOCK_OFFSETS: u64 = 64;
 /// The average number of rows in a bucket.
 const BUCKET_ROWS: usize = 16;
 
-/// The hash of a topic in one locator.
+/// The salted hash of a topic's name within one locator file.
 #[derive(Clone, Copy)]
 pub(crate) struct TopicHash {
     pub tag: u32,
@@ -71,7 +71,8 @@ pub(crate) struct Row {
 pub(crate) struct Locator {
     pub first_index: u64,
     pub last: FramePosition,
-    /// The hash of the log up to `last`. It tells whether the file describes this log, and is the salt of all hashes.
+    /// The hash of the log up to the entry `last`. It shows whether the locator file belongs to this log, and is also
+    /// the salt of all hashes in the file.
     pub log_hash: u64,
     pub nodes: Vec<Arc<str>>,
     pub file_bytes: u64,

@@ -1,4 +1,4 @@
-//! Tests how records are distributed to members and redelivered.
+//! Tests how a group's records are distributed to its members, and how they are redelivered.
 
 use wiber_state::GROUP_WINDOW;
 
